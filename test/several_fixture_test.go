@@ -36,7 +36,7 @@ type several struct {
 	natsOptions *server.Options // with which the broker has started
 }
 
-// followSeveral sets the three services up, and starts all processes but overview.
+// followSeveral sets the three services up, and starts all processes but payments.
 func followSeveral(t *testing.T, program string, twoClusters bool) *several {
 	t.Helper()
 	s := &several{terminal: newTerminal(t, program), processes: map[string]*sandbox.Process{}}
@@ -67,7 +67,7 @@ func followSeveral(t *testing.T, program string, twoClusters bool) *several {
 	if shown := s.block("sh"); shown != strings.Join(lines, "\n") {
 		t.Fatalf("the page starts other processes:\n%s", shown)
 	}
-	s.start(runOrdersRelay, runPaymentsRelay, runOrders, runPayments)
+	s.start(runOrdersRelay, runPaymentsRelay, runOrders, runOverview)
 	return s
 }
 

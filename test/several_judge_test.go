@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -70,11 +69,12 @@ func (s *several) awaitStored(name string, n int) {
 	})
 }
 
-// awaitPayments waits until payments has handled each item, and each follow-up event is in its stream.
+// awaitPayments waits until both Names of payments have handled each item, and each follow-up event is in its stream.
 func (s *several) awaitPayments() {
 	s.t.Helper()
 	s.awaitStored("ORDERS", s.items())
 	s.awaitAcks("ORDERS", "payments")
+	s.awaitAcks("ORDERS", movedName)
 	s.awaitStored("PAYMENTS", s.items())
 }
 
@@ -90,6 +90,7 @@ func (s *several) judge(after string) {
 	for what, values := range map[string][2]string{
 		"the cents in payments":     {s.perOrder("payments", "payments", "order_id", "cents"), cents},
 		"the number of payments":    {s.perOrder("payments", "payments", "order_id", "events"), counts},
+		"the moved read model":      {s.perOrder("payments", "ordered", "order_id", "cents"), cents},
 		"the overview of the items": {s.perOrder("overview", "overview", "order_id", "ordered"), cents},
 		"the overview of the paid":  {s.perOrder("overview", "overview", "order_id", "paid"), cents},
 	} {
@@ -107,17 +108,20 @@ func (s *several) judge(after string) {
 	s.t.Logf("after %s, each of %d items has had one effect in each service", after, items)
 }
 
-// shortWait shortens verify, which waits to its limit under a confirm delay.
-func shortWait() string { return "export RELAY_WAIT=" + sandbox.Stretch(time.Second).String() }
+// noWait is for a verify whose events are already stored. Under a confirm delay, it would still wait to its limit.
+const noWait = "export RELAY_WAIT=0s"
 
-// check pastes the page's checks. Each pair of stream and database must have a consumer that has handled every item.
+// check pastes the page's checks. Each of the four Names must have handled every item.
 func (s *several) check() {
 	s.t.Helper()
 	handled := s.items()
 	s.open(severalPage, "Check")
-	report := s.paste(shortWait(), s.block("sh"))
-	if n := len(regexp.MustCompile(fmt.Sprintf(`\b%d  handled`, handled)).FindAllString(report, -1)); n != 3 {
-		s.t.Errorf("verify shows %d consumers with %d handled events, want 3", n, handled)
+	report := s.paste(noWait, s.block("sh"))
+	if n := strings.Count(report, "  BALANCED"); n != 7 {
+		s.t.Errorf("verify says BALANCED %d times, want 7: in each of three reports, and for each Name", n)
+	}
+	if n := len(regexp.MustCompile(fmt.Sprintf(`\b%d  handled`, handled)).FindAllString(report, -1)); n != 4 {
+		s.t.Errorf("verify shows %d consumers with %d handled events, want 4", n, handled)
 	}
 	var cents string
 	s.ask("orders", "SELECT sum(cents)::text FROM orders", &cents)

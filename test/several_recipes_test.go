@@ -4,7 +4,6 @@ import (
 	"context"
 	"regexp"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,13 +15,19 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// emptyOverview pastes the block that prepares a rebuild. The tests have no nats command, so the shell only prints
-// that command's arguments, and the test makes the request.
+// emptyOverview pastes the block that prepares a rebuild.
 func (s *several) emptyOverview() {
 	s.t.Helper()
 	s.stop(runOverview)
 	s.open(severalPage, "Rebuild a read model")
-	output := s.paste(`nats() { echo "nats $*"; }`, s.block("sh"))
+	s.pasteWithNATS(s.block("sh"))
+}
+
+// pasteWithNATS pastes a block that removes JetStream consumers. The tests have no nats command, so the shell only
+// prints that command's arguments, and the test makes the request.
+func (s *several) pasteWithNATS(block string) {
+	s.t.Helper()
+	output := s.paste(`nats() { echo "nats $*"; }`, block)
 	asAdmin := regexp.QuoteMeta("nats --server " + s.natsAdmin())
 	removal := regexp.MustCompile(asAdmin + ` consumer rm --force (\w+) (\w+)`)
 	for _, names := range removal.FindAllStringSubmatch(output, -1) {
@@ -115,7 +120,7 @@ func (s *several) sendAgainHarms(since string) {
 	s.t.Helper()
 	s.expire("ORDERS")
 	mails := s.startMailer()
-	s.execAt(s.servers["payments"].URL("payments"), "DELETE FROM processed_events") // as pruning does
+	s.execAt(s.servers["payments"].URL("payments"), "DELETE FROM processed_events WHERE consumer = 'payments'") // as pruning does
 	events := s.resend(since)
 	s.awaitAcks("ORDERS", "payments")
 	s.awaitAcks("ORDERS", "mailer")
@@ -134,19 +139,12 @@ func (s *several) startMailer() (mails *atomic.Int64) {
 	mailer := inbox.Service{
 		Name: "mailer", Stream: "ORDERS", DatabaseURL: sandbox.Database(s.t), NATSURL: s.natsAdmin(),
 		ConfigureConsumer: func(c *jetstream.ConsumerConfig) { c.DeliverPolicy = jetstream.DeliverNewPolicy },
-		Config:            inbox.Config{Log: sandbox.Logger(s.t)},
 		Handle: func(context.Context, pgx.Tx, inbox.Message) error {
 			mails.Add(1)
 			return nil
 		},
 	}
-	var running sync.WaitGroup
-	s.t.Cleanup(running.Wait)
-	running.Go(func() {
-		if err := inbox.Serve(s.t.Context(), mailer); err != nil {
-			s.t.Error(err)
-		}
-	})
+	s.serve(mailer)
 	s.awaitAcks("ORDERS", "mailer")
 	return mails
 }

@@ -19,11 +19,7 @@ func TestSeveralServices(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := followSeveral(t, program, twoClusters)
-
-			// The read model joins under new names, as one does that moves out of a producer.
-			s.awaitStored("PAYMENTS", 5)
-			s.start(runOverview)
-			s.awaitAcks("PAYMENTS", "overview_payments")
+			s.moveReadModel()
 			s.isHealthy("orders", "ORDERS")
 			s.isHealthy("payments", "PAYMENTS")
 
@@ -56,6 +52,8 @@ func (s *several) isHealthy(service, stream string) {
 // killEachProcess kills one process after the other while events flow, and restarts it once it has a backlog.
 func (s *several) killEachProcess() {
 	s.t.Helper()
+	s.start(runOrders)
+	s.moreItems()
 	s.must(s.processes[runOrders].Kill())
 	s.start(runOrders)
 	for _, line := range []string{runOverview, runPaymentsRelay, runPayments, runOrdersRelay} {
@@ -93,7 +91,13 @@ func (s *several) addProducer() {
 	s.createOutbox("shipping")
 	s.start(steps.block("sh"))
 	s.eventually(loadFile("shipping"), "relay status")
-	s.paste(shortWait(), steps.block("sh"))
+	lines := strings.Split(steps.block("sh"), "\n")
+	load, emit, verify := lines[0], lines[1], lines[2]
+	s.paste(load, emit)
+	s.awaitStored("SHIPPING", 1)
+	if report := s.paste(load, noWait, verify); !strings.Contains(report, "  BALANCED") {
+		s.t.Error("the report of shipping does not say BALANCED")
+	}
 	s.isHealthy("shipping", "SHIPPING")
 	if n := s.stream("SHIPPING").CachedInfo().State.Msgs; n != 1 {
 		s.t.Errorf("SHIPPING has %d messages, want 1", n)
