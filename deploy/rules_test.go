@@ -53,6 +53,8 @@ func alertTests() []alertTest {
 		{"RelayNoStandby", "a dead standby", []string{"relay_leader" + one + " 1x400", "relay_leader" + two + " 0x60 stale _x300 0x40"}, 39, 175, 185},
 		{"RelayNoStandby", "a rolling restart", []string{"relay_leader" + one + " 1x60 stale _x5 0x60", "relay_leader" + two + " 0x68 stale _x5 1x60"}, 35, 0, 0},
 		{"RelayNoStandby", "a lone relay is replaced", []string{"relay_leader" + one + " 1x44 stale", "relay_leader" + two + " _x38 0x6 1x80"}, 35, 0, 0},
+		{"RelayStreamFills", "the limit is raised", []string{"relay_stream_fullness_ratio" + one + " 0.79x20 0.8x60 0.4x40", "relay_stream_fullness_ratio" + two + nans}, 14, 17, 45},
+		{"RelayStreamFills", "no limit", []string{"relay_stream_fullness_ratio" + one + nans}, 30, 0, 0},
 		{"RelayReplicaBehind", "a dead server", []string{"relay_stream_replicas_behind" + one + " 0x20 1x60 0x40", "relay_stream_replicas_behind" + two + nans}, 24, 27, 45},
 		{"RelayReplicaBehind", "a rolling restart", []string{"relay_stream_replicas_behind" + one + " 0x20 1x20 0x80"}, 15, 0, 0},
 		{"RelaySecondPrimary", "a former primary boots", []string{"relay_second_primary" + one + " 0x20 1x60 0x40"}, 11, 14, 45},

@@ -72,6 +72,10 @@ func (e *EpochError) fix() string {
 		if e.Refusal == codeAccountFull {
 			return "raise the account's storage limit, or remove streams and messages: relay doctor shows the usage"
 		}
+		if e.Refusal == codeServerFull {
+			return "the NATS server has reached its own storage limit: raise max_file_store (max_memory_store for a stream in " +
+				"memory) in its configuration and restart it, or remove other streams"
+		}
 		if e.Refusal == codeStoreFailed {
 			return "make room: relay status names what is full; if it names nothing, look at the server's disk and log"
 		}
@@ -92,6 +96,7 @@ func (e *EpochError) fix() string {
 // JetStream error codes, https://github.com/nats-io/nats-server/blob/main/server/errors.json
 const (
 	codeAccountFull      = 10002
+	codeServerFull       = 10023 // "insufficient resources"
 	codeMessageTooLarge  = 10054 // over the stream's max_msg_size
 	codeHeaderTooLarge   = 10097
 	codeWrongSequence    = 10071 // the place is taken

@@ -94,7 +94,7 @@ func (c streamConfig) refused(err error) error {
 	case codeMaxBytesRequired:
 		e.Fix = "give relay setup or relay stream create a size, for example --max-bytes 1GiB"
 	case codeNoStorage, codeMaxBytesTooLarge:
-		e.Fix = "choose a smaller --max-bytes, or raise the storage limit of the account or the server"
+		e.Fix = "choose a smaller --max-bytes, or raise the storage limit of the account or the server (max_file_store)"
 	case codeNoTier:
 		e.Fix = fmt.Sprintf("the account has no tier R%d: give relay setup or relay stream create the --replicas of one that it has (nats account info)", c.Replicas)
 	default:

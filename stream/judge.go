@@ -2,6 +2,7 @@ package stream
 
 import (
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -176,7 +177,9 @@ func (s State) JudgeLimits() (l finding.List) {
 			level = finding.Fail
 			text = "full, %s of %s: it refuses events, and the relay waits"
 		}
-		l.Add(level, "limits", finding.StreamFull, fmt.Sprintf("nats stream edit %s --max-%s=-1", quote.Shell(s.Name), limit.flag),
+		// Without any limit the stream would run into the server's own, of which nothing warns.
+		larger := 2 * min(limit.most, math.MaxInt64/2)
+		l.Add(level, "limits", finding.StreamFull, fmt.Sprintf("nats stream edit %s --max-%s=%d", quote.Shell(s.Name), limit.flag, larger),
 			"stream %s is "+text, s.Name, limit.text(int64(min(limit.used, 1<<62))), limit.text(limit.most)+limit.unit)
 	}
 	return l

@@ -180,6 +180,7 @@ func (p *production) useNATS(cluster bool) {
 		p.natsFor = loginAt(p.broker.Addr())
 	}
 	p.setenv("ADMIN_NATS_URL", p.natsFor("admin"))
+	p.setenv("STREAM_BYTES", "64MB")
 	p.setenv("NATS_URL", p.natsFor("relay"))
 	nc, err := nats.Connect(p.natsFor("admin"))
 	p.must(err)

@@ -85,6 +85,16 @@ groups:
           description: The loss of another NATS server can stop delivery. nats stream info names the replica.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#replica-behind
 
+      - alert: RelayStreamFills
+        # Silent for a stream without a limit: then the gauge is NaN.
+        expr: max by (job) (relay_stream_fullness_ratio) >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The stream has used {{ $value | humanizePercentage }} of its limit ({{ $labels.job }})
+          description: At its limit the stream refuses events, and delivery stops. Raise the limit, and the server's max_file_store if needed.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#stream-fills
+
       - alert: RelaySecondPrimary
         # Relays check once a minute, and a deposed primary can stay writable for a moment.
         expr: max by (job) (relay_second_primary) > 0

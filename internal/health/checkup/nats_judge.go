@@ -88,22 +88,25 @@ func (j *natsJudge) account(a *stream.Account) {
 			"the account requires a size limit for each stream")
 	}
 	storage := "file storage"
+	serverLimit := "max_file_store"
 	if s.Storage == "memory" {
 		storage = "memory"
+		serverLimit = "max_memory_store"
 	}
 	if q.Tier != "" {
 		storage += " in tier " + q.Tier
 	}
-	j.storageUse(storage, q.Used, q.Limit)
+	j.storageUse(storage, serverLimit, q.Used, q.Limit)
 }
 
-// storageUse judges how near the account is to its limit on a kind of storage.
-func (j *natsJudge) storageUse(storage string, used, limit int64) {
+// storageUse judges how near the account is to its limit on a kind of storage. serverLimit names the server's
+// setting for that kind.
+func (j *natsJudge) storageUse(storage, serverLimit string, used, limit int64) {
 	const fix = "raise the account's limit, or remove streams and messages"
 	text := fmt.Sprintf("%s of %s of %s are used", human.Size(used), human.Size(limit), storage)
 	switch {
 	case limit <= 0:
-		j.OK("account_storage", "no limit")
+		j.OK("account_storage", "the account has no limit, and the server's own limit (%s) is not visible to clients", serverLimit)
 	case float64(used) >= stream.Full*float64(limit):
 		j.Add(finding.Fail, "account_storage", finding.AccountStorage, fix, "%s: JetStream refuses events", text)
 	case float64(used) >= stream.NearlyFull*float64(limit):

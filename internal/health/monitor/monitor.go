@@ -67,6 +67,7 @@ func New(f Facts, log *slog.Logger) *Monitor {
 	m.Metrics.ofConsumers(m.consumers)
 	m.Hosts = func() finding.List { return nil }
 	m.Metrics.ofRedundancy(func() finding.List { return m.Hosts() }, m.recentView)
+	m.Metrics.ofFullness(m.recentView)
 	m.Metrics.ofAudit(m.audited)
 	return m
 }

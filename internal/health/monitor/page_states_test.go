@@ -127,7 +127,7 @@ func scenes(now time.Time) []scene {
 		},
 		{
 			name: "paused", level: finding.Fail, says: "Paused since", also: []string{
-				"the stream is full: maximum bytes exceeded (10077)", "8 192 events are pending, the oldest for 4 m", "unless events flow again", "--max-bytes=-1", "make room", "47 times since", "relay paused", "is full, 1.0 GiB of 1.0 GiB",
+				"the stream is full: maximum bytes exceeded (10077)", "8 192 events are pending, the oldest for 4 m", "unless events flow again", "--max-bytes=2147483648", "make room", "47 times since", "relay paused", "is full, 1.0 GiB of 1.0 GiB",
 			},
 			status: at(leadingStatus(now), func(s *pump.Status) {
 				s.State, s.Since, s.WaitingSince, s.WaitingFor = pump.StateResuming, now.Add(-3*time.Second), now.Add(-4*time.Minute), "the stream is full: maximum bytes exceeded (10077)"

@@ -1,0 +1,82 @@
+package test
+
+import (
+	"net"
+	"regexp"
+	"strconv"
+	"testing"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// serverStorage is the max_file_store of these tests. It holds about ten of the events that writeLarge commits.
+const serverStorage = 1 << 20
+
+// withLittleStorage returns a scene whose NATS server has serverStorage, and whose stream has a max_bytes, or -1.
+func withLittleStorage(t *testing.T, maxBytes int64) *scene {
+	t.Helper()
+	srv := sandbox.NATSServer(t, &server.Options{JetStream: true, JetStreamMaxStore: serverStorage})
+	address, _ := srv.Addr().(*net.TCPAddr)
+	return newScene(t, harness.Config{
+		NATSURL: srv.ClientURL(), NATSAddr: address.String(),
+		Stream: func(c *jetstream.StreamConfig) {
+			c.Discard = jetstream.DiscardNew
+			c.MaxBytes = maxBytes
+		},
+	})
+}
+
+// writeLarge commits events of 100 kB.
+func (s *scene) writeLarge(events int) {
+	s.t.Helper()
+	s.Exec(`INSERT INTO outbox (id, topic, payload)
+		SELECT gen_random_uuid(), 'a', to_jsonb(repeat('x', 100000)) FROM generate_series(1, $1::int)`, events)
+}
+
+// No client can see the server's limit, so nothing can warn of it. relay must not claim that there is none.
+func TestServerRunsOutOfStorage(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := withLittleStorage(t, -1)
+	relay := s.Start("--listen=127.0.0.1:0")
+	awaitMetric(t, relay, "relay_stream_replicas_behind 0") // so the stream is known
+	awaitMetric(t, relay, "relay_stream_fullness_ratio NaN")
+	says(t, "doctor", answer(s.World, "doctor"), "(max_file_store)")
+	s.writeLarge(20)
+	relay.WaitLog("(10023)")
+	relay.WaitLog("max_file_store")
+}
+
+// The gauge passes the alert's threshold while delivery still works. The hint keeps a limit, and with it that warning.
+func TestStreamRunsOutOfStorage(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const maxBytes = 480_000
+	s := withLittleStorage(t, maxBytes)
+	relay := s.Start("--listen=127.0.0.1:0")
+	awaitMetric(t, relay, "relay_stream_fullness_ratio 0")
+	s.writeLarge(4)
+	s.WaitCount(4)
+	used := float64(s.Stream().CachedInfo().State.Bytes) / maxBytes
+	if used <= 0.8 {
+		t.Fatalf("the test has filled only %f of the stream", used)
+	}
+	awaitMetric(t, relay, "relay_stream_fullness_ratio "+strconv.FormatFloat(used, 'g', -1, 64))
+
+	s.Exec(`INSERT INTO outbox (id, topic, payload) VALUES (gen_random_uuid(), 'a', to_jsonb(repeat('x', 77000)))`)
+	s.writeLarge(1)
+	relay.WaitLog("maximum bytes exceeded")
+	status := answer(s.World, "status")
+	hint := regexp.MustCompile(`nats stream edit \S+ --max-bytes=(\d+)`).FindStringSubmatch(status)
+	if hint == nil {
+		t.Fatalf("status advises no larger size:\n%s", status)
+	}
+	larger, err := strconv.ParseInt(hint[1], 10, 64)
+	s.must(err)
+	reconfigure(t, s.World, func(c *jetstream.StreamConfig) { c.MaxBytes = larger })
+	s.WaitCount(6)
+}
