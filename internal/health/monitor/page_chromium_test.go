@@ -103,6 +103,37 @@ func TestPageKeepsWhatTheReaderDid(t *testing.T) {
 	}
 }
 
+// On a phone, too, the reader sees each event's aggregate, and a number finds an order, not a time or a position.
+func TestPageFindsAnAggregate(t *testing.T) {
+	sandbox.Long(t)
+	b := startBrowser(t)
+	now := time.Now()
+	server := httptest.NewServer(scenes(now)[1].page(t, now))
+	defer server.Close()
+	b.look(server.URL, 390, false)
+	sandbox.WaitFor(t, 20*time.Second, "the page is there", func() (bool, error) {
+		return b.eval("document.readyState === 'complete' && document.querySelectorAll('#events details').length") == "25", nil
+	})
+	if got := b.eval(`document.querySelector('#events li').innerText.split('\n').includes('48211')`); got != "true" {
+		t.Errorf("the aggregate is hidden: %s", b.eval(`document.querySelector('#events li').innerText`))
+	}
+	for typed, want := range map[string]string{
+		`'48211'`:         "3",
+		`'order.paid'`:    "8",
+		`'-010000000000'`: "1",
+		`'<b>fast'`:       "25", // in the payloads
+		`'00f067aa'`:      "0",  // in the headers, which have the position and the time of the commit
+		`document.querySelector('#events time').textContent`:     "0",
+		`document.querySelector('#events li .took').textContent`: "0",
+	} {
+		got := b.eval(`document.getElementById('filter').value = ` + typed + `; document.getElementById('filter').dispatchEvent(new Event('input'));
+			[...document.querySelectorAll('#events li')].filter((e) => e.checkVisibility()).length`)
+		if got != want {
+			t.Errorf("%s finds %s events, want %s", typed, got, want)
+		}
+	}
+}
+
 // A page whose relay is gone says so.
 func TestPageTellsThatItIsOld(t *testing.T) {
 	sandbox.Long(t)

@@ -110,7 +110,9 @@
   const filter = document.getElementById("filter");
   const sift = () => {
     const text = filter.value.trim().toLowerCase();
-    for (const e of document.querySelectorAll("#events li")) e.hidden = !e.textContent.toLowerCase().includes(text);
+    // Times and headers are left out, because their digits would match the number of an order.
+    const matches = (part) => part.textContent.toLowerCase().includes(text);
+    for (const e of document.querySelectorAll("#events li")) e.hidden = ![...e.querySelectorAll("b, code, .of, .body")].some(matches);
   };
 
   const replace = (html) => {
