@@ -35,6 +35,7 @@ type Trace struct {
 	MendSQL   string // inserts an unstorable event again, once a person has corrected the statement
 	// Rule names the rule that has decided Kind, and RuleReason says why it applies. Both are empty without a row.
 	Rule, RuleReason string
+	AggregateID      string // of the row; empty if it has none
 }
 
 // ErrMost is the error of Find if the event may be behind the messages that it was allowed to read.
@@ -96,9 +97,26 @@ func (cfg Config) findRow(ctx context.Context, conn *pgx.Conn, t *Trace) (row tr
 		}
 		t.Table = &table.Table
 		row.committed = cmp.Or(committed.Time, t.CreatedAt)
-		return row, nil
+		t.AggregateID, err = aggregateOf(ctx, conn, table, t.ID)
+		return row, err
 	}
 	return row, rowset.Hidden(skipped)
+}
+
+// aggregateOf returns the aggregate of an event's row, "" if it has none. It is a query of its own, because PostgreSQL
+// refuses to send a value that is no valid text, and such a row must still be found.
+func aggregateOf(ctx context.Context, conn *pgx.Conn, table rowset.Table, id string) (aggregate string, err error) {
+	if table.Catalog.Column(table.Layout.Column(outbox.ColumnAggregateID)) == nil {
+		return "", nil
+	}
+	err = conn.QueryRow(ctx, "SELECT format('%s', "+table.Column(outbox.ColumnAggregateID)+") FROM "+table.From.SQL()+
+		" WHERE "+table.Column(outbox.ColumnID)+" = "+quote.SQL(id)+" LIMIT 1").Scan(&aggregate)
+	refusal, refused := errors.AsType[*pgconn.PgError](err)
+	noText := refused && refusal.Code[:2] == "22" // a data exception
+	if errors.Is(err, pgx.ErrNoRows) || noText {
+		return "", nil
+	}
+	return aggregate, err
 }
 
 // traceStream completes the trace after the search for the row. It looks for the event's message, gives the verdict,

@@ -79,7 +79,7 @@ var examples = map[string][]string{ //nolint:gochecknoglobals // constant
 		"relay run --on-slot-lost repair --retention 72h --yield-after 10s",
 	},
 	"relay status":  {"relay status --watch", "# As a health check:", "relay status --max-lag-seconds 30"},
-	"relay tail":    {"relay tail --since 10m --body"},
+	"relay tail":    {"relay tail --since 10m --body", "relay tail --aggregate order-42 --no-follow"},
 	"relay trace":   {"relay trace " + exampleID},
 	"relay verify":  {"relay verify --since 24h"},
 	"relay explain": {"relay explain slot_missing", "relay explain RelayNoLeader"},

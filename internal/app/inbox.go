@@ -84,6 +84,8 @@ func (a *app) inboxCommand() *cli.Command {
 	limit := newSetting("limit", "100", "maximum `number` of events to show for each consumer, oldest first")
 	event := newSetting("event", "", "`id` of an event to retry; repeatable")
 	event.repeat = true
+	letter := newFilter("event", "`id` of one dead letter to show with its headers and payload")
+	letter.reprint = toNoCommand
 	all := newSwitch("all", "retry all dead letters of the consumer")
 	read := func(required ...*setting) consumerInbox {
 		i := a.readInbox(address)
@@ -93,10 +95,13 @@ func (a *app) inboxCommand() *cli.Command {
 	}
 	return a.family("inbox", "manage consumers' dead letters and lost events",
 		a.command("dead", "list dead letters with their errors", groupOutput,
-			[]*setting{address, consumer, limit},
+			[]*setting{address, consumer, letter, limit},
 			func(*common) work {
 				i := read(address)
 				most := a.reader.number(limit, 1, 1<<20)
+				if id := a.reader.text(letter); id != "" {
+					return func(ctx context.Context, c common) error { return a.inboxLetter(ctx, i.under(c), id) }
+				}
 				onTerminal := human.StyleOf(a.stdout, a.reader.env).Width > 0
 				return func(ctx context.Context, c common) error { return a.inboxDead(ctx, i.under(c), most, onTerminal) }
 			}),
@@ -162,11 +167,16 @@ type deadReport struct {
 	FailedAt       time.Time `json:"failed_at"`   // when it last failed
 	RetryAsked     bool      `json:"retry_asked"` // a retry is requested and has not begun
 	Held           *int64    `json:"held"`        // events of its aggregate in inbox_held; null if that table was not read
+
+	Headers    map[string][]string `json:"headers,omitempty"`     // with --event of inbox dead
+	Body       *string             `json:"body,omitempty"`        // with --event of inbox dead
+	BodyBase64 []byte              `json:"body_base64,omitempty"` // instead, if the payload is no text
 }
 
 func deadReportOf(e inbox.DeadEvent) deadReport {
 	return deadReport{
-		e.Consumer, e.ID, e.Subject, human.OrNil(e.AggregateID), e.StreamSequence, e.Reason, e.Attempts, e.FailedAt.UTC(), e.Asked, nil,
+		Consumer: e.Consumer, EventID: e.ID, Subject: e.Subject, AggregateID: human.OrNil(e.AggregateID),
+		StreamSequence: e.StreamSequence, Reason: e.Reason, Attempts: e.Attempts, FailedAt: e.FailedAt.UTC(), RetryAsked: e.Asked,
 	}
 }
 
@@ -281,6 +291,9 @@ func deadLetterText(e inbox.DeadEvent, held int64) string {
 	if held > 0 {
 		state += ", " + human.Plural(int(held), "event is", "events are") + " held behind it"
 	}
+	if e.AggregateID != "" { // it comes last, because a script may read the other fields by their places
+		state += ", aggregate " + human.Printable(e.AggregateID)
+	}
 	return fmt.Sprintf("%s  %s  %s, %s ago%s\n    %s\n", human.Printable(e.ID), human.Printable(e.Subject),
 		human.Plural(e.Attempts, "attempt", "attempts"), human.Span(time.Since(e.FailedAt)), state, firstLine(e.Reason))
 }
@@ -372,11 +385,17 @@ func writeListedID(out io.Writer, id string, first bool) error {
 func (i consumerInbox) askRetry(ctx context.Context, ids []string, each func(id string) error) error {
 	if len(ids) == 0 {
 		return i.withoutTimeout(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+			if err := i.warnIfUnknown(ctx, conn); err != nil {
+				return err
+			}
 			_, err := inbox.AskRetryAll(ctx, conn, i.consumer, each)
 			return err
 		})
 	}
 	return i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		if err := i.warnIfUnknown(ctx, conn); err != nil {
+			return err
+		}
 		for _, id := range ids {
 			if err := inbox.AskRetry(ctx, conn, i.consumer, id); errors.Is(err, inbox.ErrNotDead) {
 				return &finding.Error{Err: err, Fix: "relay inbox dead" + i.flags()}

@@ -1,45 +1,12 @@
 package app
 
 import (
-	"bytes"
-	"fmt"
-	"io"
-	"os"
 	"strings"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
 )
-
-// relayOnTerminal runs a command whose short answer goes to a pseudoterminal.
-func relayOnTerminal(t *testing.T, environ []string, args string) string {
-	t.Helper()
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
-	sandbox.Require(t, err)
-	defer screen.Close()
-	check(unix.IoctlSetPointerInt(int(screen.Fd()), unix.TIOCSPTLCK, 0))
-	number, err := unix.IoctlGetUint32(int(screen.Fd()), unix.TIOCGPTN)
-	check(err)
-	terminal, err := os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_WRONLY|unix.O_NOCTTY, 0)
-	check(err)
-	var stderr bytes.Buffer
-	code := Run(sandbox.Patient(t), strings.Fields("relay "+args), terminal, &stderr, environ)
-	check(terminal.Close())
-	if code != exitOK {
-		t.Fatalf("relay %s: exit code %d: %s", args, code, &stderr)
-	}
-	text, _ := io.ReadAll(screen) // a closed terminal ends with an error
-	return strings.ReplaceAll(string(text), "\r\n", "\n")
-}
 
 func TestDeadLettersAreCountedOnATerminal(t *testing.T) {
 	t.Parallel()

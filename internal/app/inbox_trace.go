@@ -107,6 +107,7 @@ func (c *tracedConsumer) readDead(ctx context.Context, conn *pgx.Conn, i consume
 		return err
 	}
 	c.Dead = new(deadReportOf(dead))
+	c.showDead = i.showLetter(dead.ID)
 	if !dead.Asked {
 		c.Retry = i.retry(dead.ID)
 	}

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -30,9 +31,13 @@ func (a *app) tailCommand() *cli.Command {
 	limit := newSetting("limit", "", "exit after this `number` of messages")
 	noFollow := newSwitch("no-follow", "exit after the newest message")
 	body := newSwitch("body", "show the payload, too")
+	aggregate := newFilter("aggregate",
+		fmt.Sprintf("show only the events of the aggregate with this `id`; searches the last %d hours without --since", searchHours))
+	subjects := newFilter("subject-filter",
+		"show only the events whose subject matches this `pattern`, for example 'outbox.order.*'; searches like --aggregate")
 	groups := groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("tail", "follow the stream and print one event per line; read-only", groups,
-		[]*setting{since, limit, noFollow, body},
+		[]*setting{aggregate, subjects, since, limit, noFollow, body},
 		func(*common) work {
 			t := tail{out: a.stdout, limit: a.reader.number(limit, 1, 1<<40)}
 			t.cfg = stream.FollowConfig{Last: tailLast, Once: a.reader.flag(noFollow), Bodies: a.reader.flag(body)}
@@ -42,21 +47,34 @@ func (a *app) tailCommand() *cli.Command {
 				t.cfg.Last = uint64(t.limit)
 			}
 			a.readSince(since, &t.cfg)
+			t.filter = tailFilter{aggregate: a.reader.text(aggregate), subjects: a.readSubjectFilter(subjects)}
+			if t.filter.given() {
+				a.beginSearch(&t)
+			}
+			a.warnOfPlainSubject()
 			t.ownSlot = a.readGivenSlot()
 			return func(ctx context.Context, c common) error {
 				ctx, stop := a.untilSignal(ctx)
 				defer stop()
 				t.c = c
 				t.cfg.Stream = c.Stream
-				if !c.json { // the name goes to the log, because scripts take each line of the output for a message
-					c.log.Info("reading", "stream", c.Stream)
-				}
+				t.announce()
 				if err := t.beginTable(human.StyleOf(a.stdout, a.reader.env).Width); err != nil {
 					return err
 				}
 				return t.run(ctx)
 			}
 		})
+}
+
+// announce logs what tail reads. That goes to the log, because scripts take each line of the output for a message.
+func (t *tail) announce() {
+	switch {
+	case t.search != nil && t.search.byDefault:
+		t.c.log.Info(fmt.Sprintf("searching the last %d hours", searchHours), "stream", t.c.Stream)
+	case !t.c.json:
+		t.c.log.Info("reading", "stream", t.c.Stream)
+	}
 }
 
 // readGivenSlot returns the slot that a flag or a variable names, and "" instead of the default.
@@ -70,12 +88,12 @@ func (a *app) readGivenSlot() string {
 // beginTable chooses the columns for a terminal of this width, and writes their heading. Programs get neither: it does
 // nothing for JSON, or for a width of 0, which means that there is no terminal.
 func (t *tail) beginTable(width int) error {
+	t.width = width
 	if width <= 0 || t.c.json {
 		return nil
 	}
-	t.narrow = width < tailWidth
-	heading := tailRow{"DAY", "STORED AT", "SEQUENCE", "AGE", "SIZE", "POSITION", "EVENT", "SUBJECT"}
-	_, err := io.WriteString(t.out, heading.line(t.narrow))
+	heading := tailRow{"DAY", "STORED AT", "SEQUENCE", "AGE", "SIZE", "POSITION", "EVENT", "AGGREGATE", "SUBJECT"}
+	_, err := io.WriteString(t.out, heading.line(width))
 	return err
 }
 
@@ -108,8 +126,12 @@ type tail struct {
 	// operator has named one, because the default may well be the slot of another service.
 	ownSlot string
 
-	narrow   bool  // the terminal has no room for all columns
-	shown    int   // messages so far, over all connections
+	filter tailFilter
+	search *tailSearch // nil without a filter, and once the search has ended
+
+	width    int   // of the terminal; 0: none
+	seen     int   // messages so far, over all connections
+	shown    int   // those of them that have passed the filter
 	writeErr error // nobody reads the output any more
 }
 
@@ -121,8 +143,8 @@ var errTailEnough = errors.New("as many messages as were asked for")
 func (t *tail) run(ctx context.Context) error {
 	for first := true; ; first = false {
 		from := t.cfg.From
-		err := stream.Follow(ctx, t.c.NATS, t.cfg, t.show)
-		failedAtStart := first && t.shown == 0
+		err := t.read(ctx)
+		failedAtStart := first && t.seen == 0
 		shownNothing := t.cfg.From == from // in this attempt; show moves From
 		switch {
 		case err == nil, errors.Is(err, errTailEnough), ctx.Err() != nil:
@@ -141,12 +163,38 @@ func (t *tail) run(ctx context.Context) error {
 	}
 }
 
-// show prints a message, as JSON or as a line for people. It sets t.cfg to start at the next message, so that a new
-// connection continues there. It returns errTailEnough once t.limit messages are shown; a limit of 0 is none.
-func (t *tail) show(m stream.Message) error {
-	t.cfg.From = m.Sequence + 1
+// read makes one attempt to print the messages: it finishes the search, if there is one, and then follows the stream.
+func (t *tail) read(ctx context.Context) error {
+	if t.search != nil {
+		if err := t.searchStream(ctx); err != nil {
+			return err
+		}
+		if t.shown == 0 {
+			t.reportNoMatch()
+		}
+		t.search = nil
+		if t.cfg.Once {
+			return nil
+		}
+	}
+	return stream.Follow(ctx, t.c.NATS, t.cfg, t.show)
+}
+
+// continueAt sets t.cfg to start at a sequence.
+func (t *tail) continueAt(sequence uint64) {
+	t.cfg.From = sequence
 	t.cfg.Since = time.Time{}
 	t.cfg.Last = 0
+}
+
+// show prints a message that passes the filter. It sets t.cfg to start at the next message, so that a new connection
+// continues there. It returns errTailEnough once t.limit messages are shown; a limit of 0 is none.
+func (t *tail) show(m stream.Message) error {
+	t.continueAt(m.Sequence + 1)
+	t.seen++
+	if !t.filter.matches(&m) {
+		return nil
+	}
 	t.writeErr = t.write(m)
 	if t.writeErr != nil {
 		return t.writeErr
@@ -167,9 +215,9 @@ func (t *tail) write(m stream.Message) error {
 		} else if t.cfg.Bodies {
 			e.BodyBase64 = m.Payload
 		}
-		return json.NewEncoder(t.out).Encode(e)
+		return t.writeJSON(e)
 	}
-	text := tailRowOf(m, t.ownSlot).line(t.narrow)
+	text := tailRowOf(m, t.ownSlot).line(t.width)
 	if t.cfg.Bodies {
 		text += "  " + human.Printable(string(m.Payload)) + "\n"
 	}
@@ -177,20 +225,17 @@ func (t *tail) write(m stream.Message) error {
 	return err
 }
 
-// tailRow is one line for people.
-type tailRow struct{ day, at, sequence, age, size, position, event, subject string }
-
-// tailWidth is the width of a line with all columns.
-const tailWidth = 130
-
-// line puts the texts of varying length last, so that the columns stay aligned. A narrow terminal gets no day, size and
-// event.
-func (r tailRow) line(narrow bool) string {
-	if narrow {
-		return fmt.Sprintf("%-12s  %8s  %8s  %-16s  %s\n", r.at, r.sequence, r.age, r.position, r.subject)
+// writeJSON prints an event on one line. On a terminal it also escapes the controls that JSON allows.
+func (t *tail) writeJSON(e tailEvent) error {
+	line, err := json.Marshal(e)
+	if err != nil {
+		return err
 	}
-	return fmt.Sprintf("%-6s%-12s  %8s  %8s  %8s  %-18s %-36s  %s\n",
-		r.day, r.at, r.sequence, r.age, r.size, r.position, r.event, r.subject)
+	if t.width > 0 {
+		line = human.EscapeControls(string(line))
+	}
+	_, err = t.out.Write(append(line, '\n'))
+	return err
 }
 
 // tailRowOf returns the columns of tail's line for a message, with "-" for an age, a position or an id that it lacks. A
@@ -200,6 +245,7 @@ func tailRowOf(m stream.Message, slot string) tailRow {
 	r := tailRow{
 		day: stored.Format("01-02"), at: stored.Format("15:04:05.000"), sequence: strconv.FormatUint(m.Sequence, 10), age: "-",
 		size: human.Size(int64(m.PayloadBytes)), position: "-", event: human.Printable(m.EventID), subject: human.Printable(m.Subject),
+		aggregate: cmp.Or(human.Printable(m.AggregateID), "-"),
 	}
 	if !m.CommittedAt.IsZero() {
 		r.age = human.ShortSpan(m.StoredAt.Sub(m.CommittedAt).Seconds())

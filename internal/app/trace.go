@@ -54,6 +54,8 @@ type traced struct {
 	MendSQL   *string          `json:"mend_sql"` // template of the statement that corrects a poison event
 	Rule      *string          `json:"rule"`     // the name of the rule that has decided the state of a row
 
+	AggregateID *string `json:"aggregate_id"` // of the message, or else of the row
+
 	ruleReason string          // why Rule applies, for the text
 	read       bool            // the tables were read
 	stored     *stream.Message // nil unless the stream has the event
@@ -69,6 +71,7 @@ type tracedConsumer struct {
 	EffectAt *time.Time    `json:"effect_at,omitempty"` // when it was handled or discarded
 
 	consumer stream.Consumer
+	showDead string // the command that shows the payload of Dead
 }
 
 // trace locates the event, asks the consumers' database if one is given, and asks status why a pending event waits. It
@@ -121,13 +124,14 @@ func findEvent(ctx context.Context, cfg balance.Config, id string) (*traced, err
 	t := &traced{
 		ID: found.ID, State: found.Kind.String(), Reason: human.OrNil(found.Reason), Table: human.StringOrNil(found.Table),
 		Consumers: []tracedConsumer{}, Findings: finding.List{}, MendSQL: human.OrNil(found.MendSQL), read: found.Read,
-		Rule: human.OrNil(found.Rule), ruleReason: found.RuleReason,
+		Rule: human.OrNil(found.Rule), ruleReason: found.RuleReason, AggregateID: human.OrNil(found.AggregateID),
 	}
 	if !found.CreatedAt.IsZero() {
 		t.CreatedAt = new(found.CreatedAt.UTC())
 	}
 	if found.Message != nil {
 		t.stored = found.Message
+		t.AggregateID = human.OrNil(cmp.Or(found.Message.AggregateID, found.AggregateID))
 		t.Message = new(tailEventOf(*found.Message, cfg.Slot.Slot))
 	}
 	for _, one := range found.Consumers {

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,9 @@ import (
 func (t *traced) lines(c common) (l finding.List) {
 	level, name := t.headline()
 	l.Add(level, t.ID, "", "", "%s", name)
+	if t.AggregateID != nil {
+		l.OK("aggregate", "%s", human.Printable(*t.AggregateID))
+	}
 	t.addTableLine(&l, c)
 	t.addStreamLine(&l, c)
 	if t.Rule != nil {
@@ -65,7 +69,7 @@ func (t *traced) addStreamLine(l *finding.List, c common) {
 	}
 }
 
-// line returns the consumer's line in a trace: its progress, or its dead letter with the command for a retry.
+// line returns the consumer's line in a trace: its progress, or its dead letter with the commands that show and retry it.
 func (c tracedConsumer) line() (text, fix string) {
 	d := c.Dead
 	if d == nil {
@@ -76,7 +80,7 @@ func (c tracedConsumer) line() (text, fix string) {
 	if c.Retry == "" { // Retry is left empty if one is asked for already
 		text += "; a retry is asked for"
 	}
-	return text, c.Retry
+	return text, c.showDead + "\n" + c.Retry
 }
 
 // headline returns the level and the name of the event's state, which is the name that verify gives it. But the state
@@ -144,6 +148,26 @@ func (t *traced) next() string {
 	return ""
 }
 
+// searchCommand returns the command that takes the id for an aggregate's, "" if a row or a message has the id.
+func (t *traced) searchCommand() string {
+	if t.Table != nil || t.Message != nil {
+		return ""
+	}
+	separator := " "
+	if strings.HasPrefix(t.ID, "-") { // as a word of its own it would count as a flag that the command has already
+		separator = "="
+	}
+	return "relay tail --aggregate" + separator + quote.Shell(t.ID) + " --no-follow  # if this is an aggregate, and no event's id"
+}
+
+// traceCommandFor returns the command that traces an id.
+func traceCommandFor(id string) string {
+	if strings.HasPrefix(id, "-") {
+		return "relay trace -- " + quote.Shell(id)
+	}
+	return "relay trace " + quote.Shell(id)
+}
+
 // text formats the lines of the answer for a terminal: the first, which has the verdict, as a heading, and the others
 // each behind its label. It ends with what to type next.
 func (t *traced) text(p human.OutputStyle, c common) string {
@@ -164,7 +188,7 @@ func (t *traced) text(p human.OutputStyle, c common) string {
 	}
 	if t.MendSQL != nil {
 		b.WriteString("  to correct it, type this in psql, with the right value in place of the wrong column:\n" + *t.MendSQL + "\n")
-	} else if next := t.next(); next != "" {
+	} else if next := cmp.Or(t.next(), t.searchCommand()); next != "" {
 		b.WriteString(c.next(next))
 	}
 	return b.String()
@@ -205,7 +229,7 @@ func (c common) find(ctx context.Context, id string) finding.List {
 	t, err := findEvent(ctx, balance.Config{Config: c.Config, Most: pageMessages}, id)
 	l := t.lines(c)
 	next := t.next()
-	command := "relay trace " + quote.Shell(id)
+	command := traceCommandFor(id)
 	notFound := t.State == balance.Unknown.String() && t.Reason != nil && t.Table == nil
 	switch {
 	case t.MendSQL != nil:
@@ -222,6 +246,7 @@ func (c common) find(ctx context.Context, id string) finding.List {
 			l.Add(finding.Unknown, "because", f.Code, f.Fix, "%s", f.Text)
 		}
 	}
+	next = strings.TrimSpace(t.searchCommand() + "\n" + next)
 	if next != "" {
 		l.Add(finding.OK, "next", "", next, "")
 	}

@@ -109,6 +109,8 @@ func (p *prober) leading() {
 	p.do("with bodies", "tail", "--json", "--no-follow", "--body")
 	p.do("", "trace", stored, "--json", "--relay=")
 	p.do("", "inbox dead", "--json")
+	p.do("of one event", "inbox dead", "--json", "--event="+stored)
+	p.do("with filters", "tail", "--json", "--no-follow", "--aggregate=order-1", "--subject-filter=>")
 	p.do("", "inbox retry", "--json", "--all")
 	p.do("", "inbox discard", "--json", "--event="+stored)
 	p.do("of an event that is not dead", "inbox discard", "--event="+stored)

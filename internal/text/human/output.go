@@ -25,16 +25,21 @@ func PrintJSON(w io.Writer, v any) error {
 	if err := encoder.Encode(v); err != nil {
 		return err
 	}
-	escaped := make([]byte, 0, document.Len())
-	for _, r := range document.String() {
+	_, err := w.Write(EscapeControls(document.String()))
+	return err
+}
+
+// EscapeControls returns a JSON document with escapes for DEL and the C1 controls.
+func EscapeControls(document string) []byte {
+	escaped := make([]byte, 0, len(document))
+	for _, r := range document {
 		if r != '\n' && unicode.IsControl(r) {
 			escaped = fmt.Appendf(escaped, `\u%04x`, r)
 		} else {
 			escaped = utf8.AppendRune(escaped, r)
 		}
 	}
-	_, err := w.Write(escaped)
-	return err
+	return escaped
 }
 
 // Size writes a number of bytes for people: 1.2 MiB.
