@@ -200,7 +200,7 @@ func (r *runner) retryOne(ctx context.Context, asked request) bool {
 	// An error here is that of the commit, so the request may be gone. The handler is not called, and the error is
 	// treated like one of the retry itself: the request is put back.
 	if err == nil {
-		defer r.warnIfSlow(&delivery{Message: Message{ID: id}}).Stop()
+		defer r.warnIfSlow(&delivery{Message: Message{ID: id, AggregateID: asked.AggregateID}}).Stop()
 		err = r.handleDead(ctx, d)
 	}
 	return r.finishRetry(ctx, id, d, err, began)
@@ -230,7 +230,7 @@ func (r *runner) finishRetry(ctx context.Context, id string, d *delivery, err er
 		return true
 	}
 	r.Observe(d.Message, Failed)
-	r.repeatedLog().Error("a dead event failed once more", "event_id", id, "reason", err)
+	withAggregate(r.repeatedLog(), d.AggregateID).Error("a dead event failed once more", "event_id", id, "reason", err)
 	return true
 }
 

@@ -240,7 +240,15 @@ func (r *runner) failureLog(d *delivery, reason error) *slog.Logger {
 	case errors.As(reason, new(*committedError)):
 		cause = "committed"
 	}
-	return r.repeats.of(r.eventLog(d), cause)
+	return r.repeats.of(withAggregate(r.eventLog(d), d.AggregateID), cause)
+}
+
+// withAggregate adds an event's aggregate, if it has one, to the lines about its failure.
+func withAggregate(log *slog.Logger, aggregate string) *slog.Logger {
+	if aggregate == "" {
+		return log
+	}
+	return log.With("aggregate_id", aggregate)
 }
 
 // repeatedLog is for such a line that is not about one event.
