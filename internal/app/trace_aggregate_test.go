@@ -84,7 +84,7 @@ func TestTraceOfAnAggregatePrintsTheSearch(t *testing.T) {
 	// No aggregate has a line break, but what is typed by mistake must not become a command either.
 	const typed = "a\necho b"
 	words := shellArguments(t, nextCommand(t, relay(t, w.env, "trace --stream "+w.stream, typed).stdout))
-	if len(words) < 4 || words[3] != typed {
+	if len(words) < 3 || words[2] != typed {
 		t.Errorf("%q", words)
 	}
 }

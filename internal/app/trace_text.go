@@ -20,7 +20,7 @@ import (
 // first line the event's id, and OK marks a plain statement, even "no row".
 func (t *traced) lines(c common) (l finding.List) {
 	level, name := t.headline()
-	l.Add(level, t.ID, "", "", "%s", name)
+	l.Add(level, human.Printable(t.ID), "", "", "%s", name)
 	if t.AggregateID != nil {
 		l.OK("aggregate", "%s", human.Printable(*t.AggregateID))
 	}
