@@ -4,6 +4,7 @@ import (
 	"context"
 	"log"
 	"os"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -22,6 +23,7 @@ func ExampleServe_shipping() {
 		DatabaseURL: os.Getenv("DATABASE_URL"),
 		NATSURL:     os.Getenv("NATS_URL"),
 		Handlers:    inbox.Handlers{"outbox.order.created": ship},
+		Config:      inbox.Config{Timeout: 30 * time.Second},
 	})
 	if err != nil {
 		log.Fatal(err)
