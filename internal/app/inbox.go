@@ -385,17 +385,13 @@ func writeListedID(out io.Writer, id string, first bool) error {
 func (i consumerInbox) askRetry(ctx context.Context, ids []string, each func(id string) error) error {
 	if len(ids) == 0 {
 		return i.withoutTimeout(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-			if err := i.warnIfUnknown(ctx, conn); err != nil {
-				return err
-			}
+			i.warnIfUnknown(ctx, conn)
 			_, err := inbox.AskRetryAll(ctx, conn, i.consumer, each)
 			return err
 		})
 	}
 	return i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		if err := i.warnIfUnknown(ctx, conn); err != nil {
-			return err
-		}
+		i.warnIfUnknown(ctx, conn)
 		for _, id := range ids {
 			if err := inbox.AskRetry(ctx, conn, i.consumer, id); errors.Is(err, inbox.ErrNotDead) {
 				return &finding.Error{Err: err, Fix: "relay inbox dead" + i.flags()}

@@ -33,9 +33,7 @@ func (a *app) inboxDiscard(ctx context.Context, i consumerInbox, ids []string) e
 	const undefinedTable = "42P01"
 	var fix string // set below for an error that has one
 	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		if err := i.warnIfUnknown(ctx, conn); err != nil {
-			return err
-		}
+		i.warnIfUnknown(ctx, conn)
 		err := discardAll(ctx, conn, i.consumer, ids)
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == undefinedTable {
 			// The error is not wrapped, because i.with would then blame a missing inbox_dead.

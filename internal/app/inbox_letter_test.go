@@ -165,6 +165,11 @@ func TestInboxWarnsOfAnUnknownConsumer(t *testing.T) {
 		}
 	}
 
+	// A migration holds its lock for as long as the command runs.
+	w.exec(`BEGIN; LOCK processed_events`)
+	omits(t, w.must("inbox retry --all --consumer busy"), "WARN")
+	w.exec(`ROLLBACK`)
+
 	// A retry needs only inbox_dead, so the other tables may be hidden or missing.
 	role := newRole(t, sandbox.PG(t), "")
 	afterwards(t, w.database, `DROP OWNED BY `+role.Username())

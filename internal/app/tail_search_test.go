@@ -3,6 +3,7 @@ package app
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strings"
@@ -185,8 +186,12 @@ func TestTailSaysHowFarItHasSearched(t *testing.T) {
 // No test can wait for a day, so this one asks where the search begins.
 func TestTailSearchesADayByDefault(t *testing.T) {
 	t.Parallel()
-	now := time.Now()
-	if start := searchStart(tail{}.cfg, now); !start.Since.Equal(now.Add(-24*time.Hour)) || start.Last != 0 {
+	var search tail
+	search.cfg.Last = tailLast
+	earliest := time.Now().Add(-24 * time.Hour)
+	(&app{stderr: io.Discard, reader: &reader{}}).beginSearch(&search)
+	latest := time.Now().Add(-24 * time.Hour)
+	if start := search.cfg; start.Since.Before(earliest) || start.Since.After(latest) || start.Last != 0 {
 		t.Errorf("%+v", start)
 	}
 }

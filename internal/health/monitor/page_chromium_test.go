@@ -122,7 +122,8 @@ func TestPageFindsAnAggregate(t *testing.T) {
 		`'order.paid'`:    "8",
 		`'-010000000000'`: "1",
 		`'<b>fast'`:       "25", // in the payloads
-		`'00f067aa'`:      "0",  // in the headers, which have the position and the time of the commit
+		`'00f067aa'`:      "25", // in a header of the application
+		`'nats-msg-id'`:   "0",  // among the reserved headers, which have the position and the time of the commit
 		`document.querySelector('#events time').textContent`:     "0",
 		`document.querySelector('#events li .took').textContent`: "0",
 	} {

@@ -110,9 +110,13 @@
   const filter = document.getElementById("filter");
   const sift = () => {
     const text = filter.value.trim().toLowerCase();
-    // Times and headers are left out, because their digits would match the number of an order.
-    const matches = (part) => part.textContent.toLowerCase().includes(text);
-    for (const e of document.querySelectorAll("#events li")) e.hidden = ![...e.querySelectorAll("b, code, .of, .body")].some(matches);
+    // Times and positions are left out, because their digits would match the number of an order. The reserved headers
+    // have both.
+    const matches = (part) => {
+      const own = part.className === "headers" ? part.textContent.replace(/^(Relay|Nats)-.*$/gim, "") : part.textContent;
+      return own.toLowerCase().includes(text);
+    };
+    for (const e of document.querySelectorAll("#events li")) e.hidden = ![...e.querySelectorAll("b, code, .of, .headers, .body")].some(matches);
   };
 
   const replace = (html) => {
