@@ -71,7 +71,7 @@ func (a *app) tailCommand() *cli.Command {
 func (t *tail) announce() {
 	switch {
 	case t.search != nil && t.search.byDefault:
-		t.c.log.Info(fmt.Sprintf("searching the last %d hours", searchHours), "stream", t.c.Stream)
+		t.c.log.Info("searching the last 24 hours", "stream", t.c.Stream)
 	case !t.c.json:
 		t.c.log.Info("reading", "stream", t.c.Stream)
 	}
