@@ -57,7 +57,7 @@ func (a *app) readInbox(address *setting) consumerInbox {
 		servers.KeepSearchPath(c) // the tables are where the search_path finds them
 		return nil
 	}}
-	i.address = human.Arguments(a.reader.printable(address, "")...)
+	i.address = servers.Arguments(a.reader.printable(address, "")...)
 	return i
 }
 

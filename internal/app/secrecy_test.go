@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/servers"
 )
 
 // withPassword returns the ways to write a server's address with the password hunter2. Nothing listens at any of them.
@@ -49,7 +49,7 @@ func TestNoFlagIsReprintedWithASecret(t *testing.T) {
 			shown[value] = false
 		}
 		for value, want := range shown {
-			if line := human.Arguments(s.flagFor(value)); strings.Contains(line, value) != want {
+			if line := servers.Arguments(s.flagFor(value)); strings.Contains(line, value) != want {
 				t.Errorf("--%s %s is printed as%s", s.name, value, line)
 			}
 		}
