@@ -69,6 +69,7 @@ func TestConfigHasEveryFlagOfTheChecklist(t *testing.T) {
 		"--nats-password-file": {NATS: stream.ConnConfig{User: "relay", PasswordFile: file([]byte("secret"))}},
 		"--replicas":           {Replicas: 3},
 		"--max-age":            {MaxAge: 7 * 24 * time.Hour},
+		"--max-bytes":          {MaxBytes: 168e9},
 		"--ordered-ids":        {OrderedIDs: true},
 		"--on-slot-lost":       {RepairLostSlot: true},
 		"--retention":          {Retention: 72 * time.Hour},

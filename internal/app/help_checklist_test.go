@@ -9,7 +9,7 @@ import (
 )
 
 // checklistCommand returns the production checklist's line for a command, without its connections, which the help's
-// examples take from variables.
+// examples take from variables. The stream's size is the checklist's own example.
 func checklistCommand(t *testing.T, command string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/production.md")
@@ -21,7 +21,12 @@ func checklistCommand(t *testing.T, command string) string {
 		t.Fatalf("the checklist does not run %s", command)
 	}
 	connection := regexp.MustCompile(` --(database|nats)-url \S+`)
-	return strings.TrimSpace(connection.ReplaceAllString(string(line[1]), ""))
+	size := regexp.MustCompile("`STREAM_BYTES` .* such as `(\\w+)`").FindSubmatch(page)
+	if size == nil {
+		t.Fatal("the checklist has no example of STREAM_BYTES")
+	}
+	sized := strings.ReplaceAll(string(line[1]), `"$STREAM_BYTES"`, string(size[1]))
+	return strings.TrimSpace(connection.ReplaceAllString(sized, ""))
 }
 
 func TestHelpShowsTheChecklistsCommands(t *testing.T) {

@@ -70,7 +70,7 @@ var examples = map[string][]string{ //nolint:gochecknoglobals // constant
 	"relay setup": {
 		"relay setup --ordered-ids",
 		"# In production, on three NATS servers that keep a week of events:",
-		"relay setup --replicas 3 --max-age 7d --ordered-ids",
+		"relay setup --replicas 3 --max-age 7d --max-bytes 168GB --ordered-ids",
 	},
 	"relay doctor": {"relay doctor"},
 	"relay run": {
