@@ -25,7 +25,11 @@ jobs:
         postgres: ["14", "15", "16", "17", "18", "19"]
         include:
           - part: lint # once, since it needs no server
+          - part: test # docker-compose.yml runs once, since it brings its own PostgreSQL
+            postgres: "17"
+            engine: unix:///var/run/docker.sock
     env:
+      RELAY_TEST_DOCKER_HOST: ${{ matrix.engine }}
       RELAY_TEST_FULL: "1"
       RELAY_TEST_POSTGRES_MAJOR: ${{ matrix.postgres }}
     steps:

@@ -1,5 +1,6 @@
-// Package compose_test holds docker-compose.yml and the Dockerfile to what they promise, without a Docker engine: what can
-// be read in them is read, and the command lines in them are run against real servers.
+// Package compose_test holds docker-compose.yml and the Dockerfile to what they promise. Without a Docker engine, what can
+// be read in them is read, and the command lines in them are run against real servers. TestUnderEngine runs the files
+// themselves, if RELAY_TEST_DOCKER_HOST names an engine.
 package compose_test
 
 import (
