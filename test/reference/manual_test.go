@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -108,9 +109,10 @@ func TestRunbookQuotesRealMessages(t *testing.T) {
 		}
 	}
 	message, checked := regexp.MustCompile(`^[a-z]+( [A-Za-z,:]+)+$`), 0
+	programs := []string{"relay", "nats", "kubectl", "systemctl", "docker"}
 	for _, span := range regexp.MustCompile("`([^`\n]+)`").FindAllStringSubmatch(read(t, "docs/runbook.md"), -1) {
 		switch first, _, _ := strings.Cut(span[1], " "); {
-		case first == "relay", first == "nats", first == "kubectl", !message.MatchString(span[1]):
+		case slices.Contains(programs, first), !message.MatchString(span[1]):
 		case strings.Contains(source.String(), span[1]):
 			checked++
 		default:
