@@ -34,7 +34,11 @@ func TestGuideShowsRealOutput(t *testing.T) {
 	g.comesToShow("relay tail", 0, "order.placed")
 	g.startShipping()
 	g.await("count(*) = 1 FROM shipments")
-	g.comesToShow("relay status", 0, "lag 0 B", "0 B unconfirmed", "verified     up to", "none is behind")
+	healthy := []string{"lag 0 B", "0 B unconfirmed", "verified     up to", "none is behind"}
+	if *updateGuide {
+		healthy = append(healthy, "  room ") // it takes some seconds, which only an update of the page waits for
+	}
+	g.comesToShow("relay status", 0, healthy...)
 	g.comesToShow("relay verify", 0, "1  handled")
 
 	stop()
@@ -131,7 +135,6 @@ func (g *guide) compare(line string, code, wantCode int, output string) error {
 
 // notShown matches the lines that the guide leaves out.
 var notShown = regexp.MustCompile(`(?m)^(` + strings.Join([]string{
-	`  room .*`,                           // status prints it only while the WAL grows
 	`.* msg="the repair is under way" .*`, // a repair logs it only if the machine is slow
 	// verify prints counts of zero to a pipe, as here, but not to the reader's terminal.
 	` +0  (pending|missing|unknown|unstorable|id reused|doubled|out of order|expired|earlier|without a row)`,
@@ -141,7 +144,11 @@ var notShown = regexp.MustCompile(`(?m)^(` + strings.Join([]string{
 var variable = regexp.MustCompile(`[0-9a-f-]{36}|[0-9A-F]+/[0-9A-F]+|[\d-]+T[\d:.]+Z|(\d\d-\d\d )?\d\d:\d\d:[\d.]+|127\.0\.0\.1(:\d+)?|walsender \d+|` +
 	`\d[\d. ]* ?(µs|ms|s|m|B|KiB|kB|MiB|GiB)\b|\d{10,}`)
 
+// roomLine matches the line that status prints only once it knows how fast the WAL grows.
+var roomLine = regexp.MustCompile(`(?m)^  room .*`)
+
 func invariable(output string) string {
+	output = roomLine.ReplaceAllString(output, "")
 	return strings.Join(strings.Fields(variable.ReplaceAllString(output, "_")), " ")
 }
 
