@@ -133,6 +133,15 @@ func TestDelayDoesNotLimitThroughput(t *testing.T) {
 	})
 }
 
+// relay publishes the payload as it is, and Debezium as a JSON string.
+func TestLatencyIsReadFromEitherPayload(t *testing.T) {
+	for _, payload := range []string{`{"sent": 1000, "text": "x"}`, `"{\"sent\": 1000, \"text\": \"x\"}"`} {
+		if ms, err := latencyOf([]byte(payload), time.UnixMicro(3500)); err != nil || ms != 2.5 {
+			t.Errorf("%s: %v ms, %v", payload, ms, err)
+		}
+	}
+}
+
 func TestChartScalesItsBars(t *testing.T) {
 	result := &table{columns: []column{{"events/s", 0}}}
 	result.add("a < b", 100)
@@ -166,6 +175,7 @@ func TestTrendNamesWhatGrows(t *testing.T) {
 func TestUsage(t *testing.T) {
 	for arg, want := range map[string]string{
 		"--parts=x": `--parts "x"`, "--parts=debezium": "needs --debezium", "--rtt=70": `--rtt "70"`, "--turns=0": "--turns", "--write=absent": "absent",
+		"--parts=debezium-cost":                    "debezium-cost needs --debezium",
 		"--parts=heal --sustain=1s":                "--sustain",
 		"--repair --markdown --svg=chart.svg more": `unexpected argument "more"`,
 	} {

@@ -19,7 +19,7 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// contender is one way to deliver an outbox, in the part cost.
+// contender is one way to deliver an outbox, in the parts cost and debezium-cost.
 type contender struct {
 	name          string
 	decodes       bool   // it needs wal_level = logical
@@ -127,7 +127,8 @@ func (e *entrant) deliver(ctx context.Context, rate, events int) (time.Duration,
 	})
 }
 
-var sentPattern = regexp.MustCompile(`"sent": (\d+)`)
+// sentPattern allows an escaped quote, because Debezium publishes the payload as a JSON string.
+var sentPattern = regexp.MustCompile(`"sent\\?": (\d+)`)
 
 // latencyOf returns the milliseconds since the application sent the INSERT of a payload.
 func latencyOf(payload []byte, arrived time.Time) (figure, error) {
@@ -137,6 +138,18 @@ func latencyOf(payload []byte, arrived time.Time) (figure, error) {
 	}
 	sent, err := strconv.ParseInt(string(found[1]), 10, 64)
 	return figure(arrived.UnixMicro()-sent) / 1000, err
+}
+
+// stored returns the number of events that the contender's process has put into the stream.
+func (e *entrant) stored(ctx context.Context) (int, error) {
+	if !e.relay.Running() {
+		return 0, fmt.Errorf("the process has ended: %s", e.relay.Tail())
+	}
+	info, err := e.into.Info(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return int(info.State.LastSeq), nil
 }
 
 // storedDelays returns the latencies of the stream's last events.
@@ -201,14 +214,7 @@ func (e *entrant) startBareReader(ctx context.Context) error {
 
 // startWithRelay has the checklist's flags, apart from the sweep.
 func (e *entrant) startWithRelay(ctx context.Context) error {
-	e.delivered = func(ctx context.Context) (int, error) {
-		info, err := e.into.Info(ctx)
-		if err != nil {
-			return 0, err
-		}
-		return int(info.State.LastSeq), nil
-	}
-	e.delays = e.storedDelays
+	e.delivered, e.delays = e.stored, e.storedDelays
 	return inOrder(
 		func() error { return e.createSlot(ctx) },
 		func() error { return e.startSweeping(ctx, "0", "--on-slot-lost=repair", "--retention=72h") },
@@ -218,7 +224,7 @@ func (e *entrant) startWithRelay(ctx context.Context) error {
 
 // leadIn writes until a relay's audit has ended a pass. The next pass then has a whole period's events, as in a steady flow.
 func (e *entrant) leadIn(ctx context.Context, rate int) error {
-	if e.relay == nil {
+	if e.relay == nil || e.debezium {
 		return nil
 	}
 	began := time.Now()

@@ -24,13 +24,12 @@ type eventCost struct {
 func measureCost(ctx context.Context, _ *servers, cfg config) (*table, error) {
 	cfg.pg, cfg.nats = "", ""
 	t := &table{
-		Caption: fmt.Sprintf("Single events of %d bytes beside %d old rows, with a checkpoint for each %d events; %s.",
-			cfg.payload, cfg.sizes[0], cfg.checkpointEvents(), cfg.turnsText()),
+		Caption: cfg.costText(),
 		columns: []column{{"events/s", 0}, {"WAL bytes", 0}, {"WAL ratio", 2}, {"CPU µs", 0}, {"CPU ratio", 2}, {"p50 ms", 1}, {"p99 ms", 1}},
 	}
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	err := enterAll(ctx, cfg, fail, nil, func(all []*entrant) error {
+	err := enterAll(ctx, cfg, fail, contenders(), nil, func(all []*entrant) error {
 		for _, rate := range []int{100, 1000} {
 			if err := compareCosts(ctx, t, all, rate); err != nil {
 				return err
@@ -41,15 +40,20 @@ func measureCost(ctx context.Context, _ *servers, cfg config) (*table, error) {
 	return t, errors.Join(context.Cause(ctx), err)
 }
 
+func (c config) costText() string {
+	return fmt.Sprintf("Single events of %d bytes beside %d old rows, with a checkpoint for each %d events; %s.",
+		c.payload, c.sizes[0], c.checkpointEvents(), c.turnsText())
+}
+
 func (c config) checkpointEvents() int { return c.sizes[0] / checkpointsKept }
 
-// enterAll starts the contenders that have not entered yet, and calls f with all.
-func enterAll(ctx context.Context, cfg config, fail context.CancelCauseFunc, entered []*entrant, f func([]*entrant) error) error {
-	if len(entered) == len(contenders()) {
+// enterAll starts the waiting contenders, and calls f with those that have entered before and with them.
+func enterAll(ctx context.Context, cfg config, fail context.CancelCauseFunc, waiting []contender, entered []*entrant, f func([]*entrant) error) error {
+	if len(waiting) == 0 {
 		return f(entered)
 	}
-	return contenders()[len(entered)].enter(ctx, cfg, fail, func(e *entrant) error {
-		return enterAll(ctx, cfg, fail, append(entered, e), f)
+	return waiting[0].enter(ctx, cfg, fail, func(e *entrant) error {
+		return enterAll(ctx, cfg, fail, waiting[1:], append(entered, e), f)
 	})
 }
 
@@ -102,13 +106,18 @@ func (e *entrant) costAt(ctx context.Context, rate int) (c eventCost, err error)
 	}
 	events := figure(checkpoints * each)
 	c.written, c.wal, c.cpu = events/figure(writing.Seconds()), (after.wal-before.wal)/events, 1e6*(after.cpu-before.cpu)/events
-	all, err := e.delays(ctx, checkpoints*each)
+	c.p50, c.p99, err = e.percentiles(ctx, checkpoints*each)
+	return c, err
+}
+
+// percentiles returns the milliseconds from INSERT to delivery of the last events.
+func (e *entrant) percentiles(ctx context.Context, last int) (p50, p99 figure, err error) {
+	all, err := e.delays(ctx, last)
 	if err != nil {
-		return c, err
+		return 0, 0, err
 	}
 	slices.Sort(all)
-	c.p50, c.p99 = all[len(all)/2], all[len(all)*99/100]
-	return c, nil
+	return all[len(all)/2], all[len(all)*99/100], nil
 }
 
 // consumed has the bytes of WAL and the seconds of CPU time of a whole server so far.

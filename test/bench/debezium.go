@@ -17,10 +17,9 @@ import (
 //	tar -xzf debezium-server-dist-3.6.1.Final.tar.gz
 //	go run ./test/bench --parts debezium --debezium debezium-server
 func measureDebezium(ctx context.Context, s *servers, cfg config) (*table, error) {
-	const prefix, suffix = "debezium-server-dist-", "-runner.jar"
-	jars, _ := fs.Glob(os.DirFS(cfg.debezium), prefix+"*"+suffix) // the pattern is valid
-	if len(jars) != 1 {
-		return nil, fmt.Errorf("--debezium: %s is no unpacked debezium-server-dist", cfg.debezium)
+	release, err := debeziumRelease(cfg.debezium)
+	if err != nil {
+		return nil, err
 	}
 	cfg = cfg.third()
 	cfg.turns, cfg.rtts = 1, cfg.rtts[max(0, len(cfg.rtts)-1):]
@@ -29,7 +28,7 @@ func measureDebezium(ctx context.Context, s *servers, cfg config) (*table, error
 		setups = append(setups, setup{label: "Debezium, " + d.label, rtt: d.rtt, debezium: true}, setup{label: "relay, " + d.label, rtt: d.rtt})
 	}
 	t := &table{
-		Caption: "Debezium Server " + strings.TrimSuffix(strings.TrimPrefix(jars[0], prefix), suffix) + "; " + cfg.backlogText(),
+		Caption: release + "; " + cfg.backlogText(),
 		columns: []column{{"events/s", onlyJSON}, {"of Debezium", 1}, {"CPU µs", 0}, {"peak MiB", 0}},
 	}
 	all, err := compare(ctx, s, cfg, setups...)
@@ -39,9 +38,19 @@ func measureDebezium(ctx context.Context, s *servers, cfg config) (*table, error
 	return t, err
 }
 
+// debeziumRelease returns the name and version of the Debezium Server in a folder.
+func debeziumRelease(folder string) (string, error) {
+	const prefix, suffix = "debezium-server-dist-", "-runner.jar"
+	jars, _ := fs.Glob(os.DirFS(folder), prefix+"*"+suffix) // the pattern is valid
+	if len(jars) != 1 {
+		return "", fmt.Errorf("--debezium: %s is no unpacked debezium-server-dist", folder)
+	}
+	return "Debezium Server " + strings.TrimSuffix(strings.TrimPrefix(jars[0], prefix), suffix), nil
+}
+
 // startDebezium sets only what makes Debezium do relay's work: read the lane's slot, and publish bare payloads with a
-// Nats-Msg-Id. Batching, queues and the JVM keep their defaults.
-func (l *lane) startDebezium(ctx context.Context) (err error) {
+// Nats-Msg-Id. Batching, queues and the JVM keep their defaults, unless tuning has further properties.
+func (l *lane) startDebezium(ctx context.Context, tuning ...string) (err error) {
 	db := l.conn.Config()
 	env := []string{"QUARKUS_HTTP_HOST=127.0.0.1", "QUARKUS_HTTP_PORT=0", "DEBEZIUM_SOURCE_DATABASE_PASSWORD=" + db.Password, "BENCH_NATS=" + l.via}
 	properties := []string{
@@ -68,6 +77,7 @@ func (l *lane) startDebezium(ctx context.Context) (err error) {
 		"transforms.outbox.table.field.event.key=aggregate_id",
 		"transforms.outbox.table.fields.additional.placement=id:header:Nats-Msg-Id",
 	}
+	properties = append(properties, tuning...)
 	if db.TLSConfig == nil { // its driver would prefer TLS
 		properties = append(properties, "source.database.sslmode=disable")
 	}

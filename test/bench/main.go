@@ -115,6 +115,9 @@ func (c config) validate() error {
 		if !slices.Contains(partNames(), name) {
 			return fmt.Errorf("--parts %q: want some of %s", name, strings.Join(partNames(), ","))
 		}
+		if needsDebezium(name) && c.debezium == "" {
+			return fmt.Errorf("the part %s needs --debezium", name)
+		}
 	}
 	switch {
 	case c.events < 1000 || min(c.perTx, c.turns, c.foreign, c.sweepMB) < 1 || min(c.payload, c.headers) < 0 || min(c.steady, c.idle, c.outage) < time.Second:
@@ -125,8 +128,6 @@ func (c config) validate() error {
 		return errors.New("choose at least 10 for --rate, and 1m for --sustain and --max-age")
 	case c.profile != "" && c.relay != "":
 		return errors.New("--profile works only for the relay in this program: leave out --relay")
-	case slices.Contains(c.parts, "debezium") && c.debezium == "":
-		return errors.New("the part debezium needs --debezium")
 	}
 	for _, path := range []string{c.against, c.debezium, c.page} {
 		if _, err := os.Stat(path); path != "" && err != nil {
@@ -154,14 +155,14 @@ func command(out io.Writer) *cli.App {
 			&cli.DurationFlag{Name: "steady", Value: 8 * time.Second, Usage: "`time` for each steady flow", Destination: &cfg.steady},
 			&cli.DurationFlag{Name: "idle", Value: 5 * time.Second, Usage: "`time` for each idle measurement", Destination: &cfg.idle},
 			&cli.DurationFlag{Name: "outage", Value: 5 * time.Second, Usage: "`time` for which a server is frozen or down", Destination: &cfg.outage},
-			&cli.IntSliceFlag{Name: "rows", Value: cli.NewIntSlice(1_000_000, 10_000_000), Usage: "`sizes` of the outbox in the parts audit and scale; cost and effects take the first"},
+			&cli.IntSliceFlag{Name: "rows", Value: cli.NewIntSlice(1_000_000, 10_000_000), Usage: "`sizes` of the outbox in the parts audit and scale; cost, debezium-cost and effects take the first"},
 			&cli.DurationFlag{Name: "max-age", Usage: "`time` for which the stream of the part scale keeps messages, to save disk space; 0: for ever", Destination: &cfg.maxAge},
 			&cli.IntFlag{Name: "sweep-mb", Value: 10, Usage: "`megabytes` a second for the sweep of the part scale", Destination: &cfg.sweepMB},
 			&cli.IntFlag{Name: "rate", Value: 5000, Usage: "`events` a second in the part sustained", Destination: &cfg.rate},
 			&cli.DurationFlag{Name: "sustain", Value: 30 * time.Minute, Usage: "`time` for the part sustained, whose retention is a third of it", Destination: &cfg.sustain},
 			&cli.IntFlag{Name: "migration-rows", Value: 5_000_000, Usage: "`number` of rows in the transaction of the part migration; bulk takes a fifth", Destination: &cfg.migrationRows},
-			&cli.DurationFlag{Name: "period", Value: time.Minute, Usage: "`time` for each count in the part audit", Destination: &cfg.period},
-			&cli.StringFlag{Name: "pg", Usage: "`URL` of a PostgreSQL to use: bench creates and drops databases there; cost, pauses, scale and sustained start their own servers", Destination: &cfg.pg},
+			&cli.DurationFlag{Name: "period", Value: time.Minute, Usage: "`time` for each count in the part audit, and for the warm-up in debezium-cost", Destination: &cfg.period},
+			&cli.StringFlag{Name: "pg", Usage: "`URL` of a PostgreSQL to use: bench creates and drops databases there; cost, debezium-cost, pauses, scale and sustained start their own servers", Destination: &cfg.pg},
 			&cli.StringFlag{Name: "nats", Usage: "`URL` of a NATS server to use: bench creates and deletes streams there", Destination: &cfg.nats},
 			&cli.StringFlag{Name: "relay", Usage: "`program` to measure; default: build the working tree", Destination: &cfg.relay},
 			&cli.StringFlag{Name: "against", Usage: "compare backlog, latency, bulk, scale and verify with this relay `program`; --write leaves that out", Destination: &cfg.against},

@@ -42,6 +42,7 @@ func parts() []part {
 		{"handover", measureHandover},
 		{"effects", measureEffects},
 		{"debezium", measureDebezium},
+		{"debezium-cost", measureDebeziumCost},
 	}
 }
 
@@ -53,8 +54,10 @@ func partNames() (names []string) {
 }
 
 func (c config) selects(part string) bool {
-	return part == "setup" || slices.Contains(c.parts, part) || len(c.parts) == 0 && (part != "debezium" || c.debezium != "")
+	return part == "setup" || slices.Contains(c.parts, part) || len(c.parts) == 0 && (!needsDebezium(part) || c.debezium != "")
 }
+
+func needsDebezium(part string) bool { return strings.HasPrefix(part, "debezium") }
 
 // measure runs the selected parts. It reports each at once, so that a later failure does not lose it.
 func measure(ctx context.Context, cfg config, out io.Writer) (err error) {
