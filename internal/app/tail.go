@@ -92,7 +92,7 @@ func (t *tail) beginTable(width int) error {
 	if width <= 0 || t.c.json {
 		return nil
 	}
-	heading := tailRow{"DAY", "STORED AT", "SEQUENCE", "AGE", "SIZE", "POSITION", "EVENT", "AGGREGATE", "SUBJECT"}
+	heading := tailRow{"", "STORED AT", "SEQUENCE", "AGE", "SIZE", "POSITION", "EVENT", "AGGREGATE", "SUBJECT"}
 	_, err := io.WriteString(t.out, heading.line(width))
 	return err
 }
@@ -129,10 +129,11 @@ type tail struct {
 	filter tailFilter
 	search *tailSearch // nil without a filter, and once the search has ended
 
-	width    int   // of the terminal; 0: none
-	seen     int   // messages so far, over all connections
-	shown    int   // those of them that have passed the filter
-	writeErr error // nobody reads the output any more
+	width    int    // of the terminal; 0: none
+	day      string // of the last message on the terminal
+	seen     int    // messages so far, over all connections
+	shown    int    // those of them that have passed the filter
+	writeErr error  // nobody reads the output any more
 }
 
 var errTailEnough = errors.New("as many messages as were asked for")
@@ -217,12 +218,24 @@ func (t *tail) write(m stream.Message) error {
 		}
 		return t.writeJSON(e)
 	}
-	text := tailRowOf(m, t.ownSlot).line(t.width)
+	text := t.dayLine(m.StoredAt)
+	text += tailRowOf(m, t.ownSlot).line(t.width)
 	if t.cfg.Bodies {
 		text += "  " + human.Printable(string(m.Payload)) + "\n"
 	}
 	_, err := io.WriteString(t.out, text)
 	return err
+}
+
+// dayLine returns the line that a terminal gets above the first message of each day, and "" for other messages. A
+// column for the day would leave a narrow terminal no room for the id and the aggregate.
+func (t *tail) dayLine(stored time.Time) string {
+	day := stored.Local().Format(time.DateOnly)
+	if t.width == 0 || day == t.day {
+		return ""
+	}
+	t.day = day
+	return day + "\n"
 }
 
 // writeJSON prints an event on one line. On a terminal it also escapes the controls that JSON allows.

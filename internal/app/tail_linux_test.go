@@ -1,22 +1,32 @@
 package app
 
 import (
+	"encoding/json"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 )
 
-func TestTailOnATerminalShowsIDAndAggregate(t *testing.T) {
+func TestTailOnATerminalShowsDayIDAndAggregate(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.exec(`INSERT INTO outbox (id, topic, payload, aggregate_id) VALUES ($1, 'order.placed', '{}', 'order-42')`, tracedID)
 	w.deliver("last")
 	subject := strings.ToLower(w.stream) + ".order.placed"
+	var first tailEvent
+	if err := json.Unmarshal([]byte(w.must("tail --json --since 1 --limit 1").stdout), &first); err != nil {
+		t.Fatal(err)
+	}
+	day := first.StoredAt.Local().Format(time.DateOnly)
 	for _, columns := range []uint16{40, 80, 90, 100, 120, 130, 200} {
 		text := relayOnColumns(t, columns, w.env, "tail --no-follow --log-level warn")
 		lines := strings.Split(text, "\n")
+		if lines[1] != day {
+			t.Fatalf("%d columns: %s is not above the first event:\n%s", columns, day, text)
+		}
 		for heading, value := range map[string]string{"EVENT": tracedID, "AGGREGATE": "order-42", "SUBJECT": subject} {
-			if at := strings.Index(lines[1], value); at < 0 || at != strings.Index(lines[0], heading) {
+			if at := strings.Index(lines[2], value); at < 0 || at != strings.Index(lines[0], heading) {
 				t.Errorf("%d columns: %s is not below %s:\n%s", columns, value, heading, text)
 			}
 		}

@@ -9,7 +9,8 @@ import (
 type tailRow struct{ day, at, sequence, age, size, position, event, aggregate, subject string }
 
 // line returns the row for a terminal of this width. A width of 0 is a file or a pipe, whose columns never change,
-// because scripts read them. The texts of varying length come last, so that the columns stay aligned.
+// because scripts read them. The texts of varying length come last, so that the columns stay aligned. A terminal gets
+// the day from tail.dayLine instead of a column.
 func (r tailRow) line(width int) string {
 	if width == 0 {
 		return fmt.Sprintf("%-6s%-12s  %8s  %8s  %8s  %-18s %-36s  %s\n",
@@ -25,7 +26,6 @@ func (r tailRow) line(width int) string {
 		leastWidth   int // of a terminal that has room for the column
 		format, text string
 	}{
-		{90, "%-6s", r.day},
 		{0, atFormat, r.at},
 		{100, "%8s  ", r.sequence},
 		{fractionsFrom, "%8s  ", r.age},
