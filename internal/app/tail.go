@@ -170,9 +170,6 @@ func (t *tail) read(ctx context.Context) error {
 		if err := t.searchStream(ctx); err != nil {
 			return err
 		}
-		if t.shown == 0 {
-			t.reportNoMatch()
-		}
 		t.search = nil
 		if t.cfg.Once {
 			return nil

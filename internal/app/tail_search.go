@@ -31,6 +31,30 @@ func (f tailFilter) matches(m *stream.Message) bool {
 	return f.subjects == "" || stream.Covered([]string{f.subjects}, m.Subject)
 }
 
+// misses reports whether the filter matches no subject that the stream stores.
+func (f tailFilter) misses(s stream.State) bool {
+	storesOthers := s.Mirror || s.Sources || s.SubjectTransform // than those in s.Subjects
+	if f.subjects == "" || storesOthers {
+		return false
+	}
+	return !slices.ContainsFunc(s.Subjects, func(taken string) bool { return subjectsOverlap(taken, f.subjects) })
+}
+
+// subjectsOverlap reports whether some subject matches both patterns.
+func subjectsOverlap(one, other string) bool {
+	a := strings.Split(one, ".")
+	b := strings.Split(other, ".")
+	for i := range min(len(a), len(b)) {
+		switch {
+		case a[i] == ">", b[i] == ">":
+			return true
+		case a[i] != b[i] && a[i] != "*" && b[i] != "*":
+			return false
+		}
+	}
+	return len(a) == len(b)
+}
+
 // newFilter returns a setting that narrows one answer, and is taken exactly as given. It has no variable, which would
 // hide events from every later call.
 func newFilter(name, help string) *setting {
@@ -121,7 +145,8 @@ func (s *tailSearch) clear() {
 	s.onScreen = false
 }
 
-// searchStream shows the matches among the messages that the stream has now, and sets t.cfg to start behind those.
+// searchStream shows the matches among the messages that the stream has now, or says that there is none. It sets t.cfg
+// to start behind those messages.
 func (t *tail) searchStream(ctx context.Context) error {
 	defer t.search.clear()
 	conn := t.c.NATS
@@ -155,6 +180,9 @@ func (t *tail) searchStream(ctx context.Context) error {
 		return cmp.Or(showErr, err)
 	}
 	t.continueAt(max(from, last+1))
+	if t.shown == 0 {
+		t.reportNoMatch(r.Stream)
+	}
 	return nil
 }
 
@@ -178,14 +206,19 @@ func (t *tail) showScanned(ctx context.Context, r *stream.Reader, m stream.Messa
 	return t.show(whole)
 }
 
-// reportNoMatch says that the search has found nothing, and prints the command that searches the whole stream. Both go
-// to stderr, because scripts take each line of the output for a message.
-func (t *tail) reportNoMatch() {
+// reportNoMatch says that the search has found nothing. It adds the stream's subjects if the filter misses them all, or
+// else the command that searches the whole stream. That goes to stderr, because scripts take each line of the output
+// for a message.
+func (t *tail) reportNoMatch(s stream.State) {
+	t.search.clear()
 	text := "no event in stream " + t.c.Stream + " matches"
-	if !t.search.whole {
-		text += " in the part that was searched\n" + t.c.next("relay tail --since 1  # searches the whole stream")
-	} else {
+	switch {
+	case t.filter.misses(s):
+		text += ": the stream takes only the subjects " + human.Printable(strings.Join(s.Subjects, ", ")) + "\n"
+	case t.search.whole:
 		text += "\n"
+	default:
+		text += " in the part that was searched\n" + t.c.next("relay tail --since 1  # searches the whole stream")
 	}
 	_, _ = io.WriteString(t.search.notes, t.search.style.Flow(text)) // like the log, it has nowhere to report a failure
 }

@@ -183,6 +183,42 @@ func TestTailSaysHowFarItHasSearched(t *testing.T) {
 	omits(t, got, "24 hours", "next:")
 }
 
+// A wider search cannot help a filter that misses all subjects of the stream.
+func TestTailNamesTheSubjectsThatItsFilterMisses(t *testing.T) {
+	t.Parallel()
+	s := newSearched(t)
+	config := jetstream.StreamConfig{Name: "OUTBOX", Subjects: []string{"outbox.>", "audit.*.v1"}}
+	configure := func() {
+		t.Helper()
+		if _, err := s.admin.UpdateStream(t.Context(), config); err != nil {
+			t.Fatal(err)
+		}
+	}
+	configure()
+	s.store("order.placed", "order-42")
+	const subjects = "outbox.>, audit.*.v1"
+	for _, filter := range []string{"order.placed", "order.>", "outbox", "*", "audit.*", "audit.*.v2", "audit.a.v1.>", "order.* --since 1"} {
+		got := s.must("tail --no-follow --subject-filter " + filter)
+		if got.stdout != "" || !strings.Contains(got.stderr, subjects) || strings.Contains(got.stderr, "next:") {
+			t.Errorf("%s: %+v", filter, got)
+		}
+	}
+	advisesAWiderSearch := func(filter string) {
+		t.Helper()
+		got := s.must("tail --no-follow --aggregate order-43 --subject-filter " + filter)
+		shows(t, got, "next: relay tail --since 1")
+		omits(t, got, subjects)
+	}
+	for _, filter := range []string{"outbox.order.paid", "*.order.paid", ">", "audit.a.*", "audit.>"} {
+		advisesAWiderSearch(filter)
+	}
+
+	// A stream that rewrites subjects stores others than those that it takes.
+	config.SubjectTransform = &jetstream.SubjectTransformConfig{Source: "outbox.>", Destination: "order.>"}
+	configure()
+	advisesAWiderSearch("order.placed")
+}
+
 // No test can wait for a day, so this one asks where the search begins.
 func TestTailSearchesADayByDefault(t *testing.T) {
 	t.Parallel()
