@@ -36,7 +36,8 @@ func (a *app) inboxLetter(ctx context.Context, i consumerInbox, id string) error
 		return err
 	})
 	if errors.Is(err, inbox.ErrNotDead) {
-		return &finding.Error{Err: err, Fix: "relay inbox dead" + i.address}
+		const hint = "--event takes an event's id: if you know only the aggregate, look for it in that list, which shows both"
+		return &finding.Error{Err: err, Fix: "relay inbox dead" + i.address + "\n" + hint}
 	}
 	if err != nil {
 		return err

@@ -142,6 +142,20 @@ func TestInboxDeadShowsOneLetter(t *testing.T) {
 	shows(t, paste(t, w.env, printed(t, w.must("inbox dead --event -1 --consumer post"), "relay inbox retry")), "a retry of 1 event")
 }
 
+func TestInboxDeadLeadsFromAnAggregateToTheID(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := newInboxWorld(t)
+	w.exec(`INSERT INTO inbox_dead VALUES ('shipping', $1, 'S', 1, 's', '{"Relay-Aggregate-Id": ["order-42"]}', '', 'r', 1)`, tracedID)
+	for _, args := range []string{"", "--consumer shipping"} {
+		got := relay(t, w.env, "inbox dead --event order-42 "+args)
+		if got.code != exitFailed || !strings.Contains(got.stderr, "if you know only the aggregate") {
+			t.Errorf("%q: %+v", args, got)
+		}
+		shows(t, paste(t, w.env, printed(t, got, "relay inbox dead")), tracedID, "aggregate order-42")
+	}
+}
+
 func TestInboxWarnsOfAnUnknownConsumer(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
