@@ -35,7 +35,7 @@ type Trace struct {
 	MendSQL   string // inserts an unstorable event again, once a person has corrected the statement
 	// Rule names the rule that has decided Kind, and RuleReason says why it applies. Both are empty without a row.
 	Rule, RuleReason string
-	AggregateID      string // of the row; empty if it has none
+	AggregateID      string // of the message, or else of the row; empty if the event has none
 }
 
 // ErrMost is the error of Find if the event may be behind the messages that it was allowed to read.
@@ -67,8 +67,8 @@ type tracedRow struct {
 	committed time.Time // or else created
 }
 
-// findRow looks for the event's row in the tables that this role can read. It sets t.Table and t.CreatedAt if it finds
-// one.
+// findRow looks for the event's row in the tables that this role can read. It sets t.Table, t.CreatedAt and
+// t.AggregateID if it finds one.
 func (cfg Config) findRow(ctx context.Context, conn *pgx.Conn, t *Trace) (row tracedRow, err error) {
 	state, err := slot.Inspect(ctx, conn, cfg.Slot)
 	if err != nil {
@@ -78,49 +78,58 @@ func (cfg Config) findRow(ctx context.Context, conn *pgx.Conn, t *Trace) (row tr
 	if err != nil {
 		return row, err
 	}
-	id := cfg.Slot.Column(outbox.ColumnID)
 	for _, table := range tables {
-		var created, committed pgtype.Timestamptz
-		err := conn.QueryRow(ctx, "SELECT format('%s', "+id+"), "+cmp.Or(table.Created, "NULL::timestamptz")+
-			", CASE WHEN current_setting('track_commit_timestamp')::bool THEN pg_xact_commit_timestamp(xmin) END FROM "+table.From.SQL()+
-			" WHERE "+id+" = "+quote.SQL(t.ID)+" LIMIT 1").Scan(&row.id, &created, &committed)
-		refusal, refused := errors.AsType[*pgconn.PgError](err)
-		wrongType := refused && refusal.Code[:2] == "22" // a data exception: the text is no id of this column's type
+		row, err := cfg.lookUp(ctx, conn, table, t, aggregateColumn(table))
+		if isDataException(err) {
+			// PostgreSQL refuses to send an aggregate that is no valid text, and such a row must still be found.
+			row, err = cfg.lookUp(ctx, conn, table, t, "NULL")
+		}
+		wrongType := isDataException(err) // the text is no id of this column's type
 		if errors.Is(err, pgx.ErrNoRows) || wrongType {
 			continue
 		}
-		if err != nil {
-			return row, err
-		}
-		if year := created.Time.Year(); year > 1 && year < 9999 { // JSON has no other times
-			t.CreatedAt = created.Time
-		}
-		t.Table = &table.Table
-		row.committed = cmp.Or(committed.Time, t.CreatedAt)
-		t.AggregateID, err = aggregateOf(ctx, conn, table, t.ID)
 		return row, err
 	}
 	return row, rowset.Hidden(skipped)
 }
 
-// aggregateOf returns the aggregate of an event's row, "" if it has none. It is a query of its own, because PostgreSQL
-// refuses to send a value that is no valid text, and such a row must still be found.
-func aggregateOf(ctx context.Context, conn *pgx.Conn, table rowset.Table, id string) (aggregate string, err error) {
+// lookUp reads the event's row in one table, and puts its table, time and aggregate into the trace. aggregate is an SQL
+// expression. Without an index on the id, each call scans the table.
+func (cfg Config) lookUp(
+	ctx context.Context, conn *pgx.Conn, table rowset.Table, t *Trace, aggregate string,
+) (row tracedRow, err error) {
+	id := cfg.Slot.Column(outbox.ColumnID)
+	query := "SELECT format('%s', " + id + "), " + cmp.Or(table.Created, "NULL::timestamptz") +
+		", CASE WHEN current_setting('track_commit_timestamp')::bool THEN pg_xact_commit_timestamp(xmin) END" +
+		", format('%s', " + aggregate + ") FROM " + table.From.SQL() + " WHERE " + id + " = " + quote.SQL(t.ID) + " LIMIT 1"
+	var created, committed pgtype.Timestamptz
+	if err := conn.QueryRow(ctx, query).Scan(&row.id, &created, &committed, &t.AggregateID); err != nil {
+		return row, err
+	}
+	if year := created.Time.Year(); year > 1 && year < 9999 { // JSON has no other times
+		t.CreatedAt = created.Time
+	}
+	t.Table = &table.Table
+	row.committed = cmp.Or(committed.Time, t.CreatedAt)
+	return row, nil
+}
+
+// aggregateColumn returns the SQL for the aggregate of a table's row, NULL if the table has no such column.
+func aggregateColumn(table rowset.Table) string {
 	if table.Catalog.Column(table.Layout.Column(outbox.ColumnAggregateID)) == nil {
-		return "", nil
+		return "NULL"
 	}
-	err = conn.QueryRow(ctx, "SELECT format('%s', "+table.Column(outbox.ColumnAggregateID)+") FROM "+table.From.SQL()+
-		" WHERE "+table.Column(outbox.ColumnID)+" = "+quote.SQL(id)+" LIMIT 1").Scan(&aggregate)
+	return table.Column(outbox.ColumnAggregateID)
+}
+
+// isDataException reports whether PostgreSQL has refused a value.
+func isDataException(err error) bool {
 	refusal, refused := errors.AsType[*pgconn.PgError](err)
-	noText := refused && refusal.Code[:2] == "22" // a data exception
-	if errors.Is(err, pgx.ErrNoRows) || noText {
-		return "", nil
-	}
-	return aggregate, err
+	return refused && refusal.Code[:2] == "22"
 }
 
 // traceStream completes the trace after the search for the row. It looks for the event's message, gives the verdict,
-// and adds the stream's consumers if there is a message. conn is needed only if the event has a row.
+// and adds the message's aggregate and the stream's consumers. conn is needed only if the event has a row.
 func (cfg Config) traceStream(ctx context.Context, conn *pgx.Conn, t *Trace, row tracedRow) error {
 	if id, err := uuid.Parse(t.ID); err == nil && id.Version() == 7 && t.CreatedAt.IsZero() {
 		t.CreatedAt = time.Unix(id.Time().UnixTime())
@@ -146,6 +155,7 @@ func (cfg Config) traceStream(ctx context.Context, conn *pgx.Conn, t *Trace, row
 		if t.Message == nil {
 			return nil
 		}
+		t.AggregateID = cmp.Or(t.Message.AggregateID, t.AggregateID)
 		t.Consumers, err = r.Consumers(ctx)
 		return err
 	})

@@ -48,6 +48,22 @@ func trace(t *testing.T, w *harness.World, id, state string, code int, flags ...
 	return answer
 }
 
+// findConfig returns the configuration with which Find searches a world.
+func findConfig(t *testing.T, w *harness.World) balance.Config {
+	t.Helper()
+	subject, err := outbox.ParseTemplate(w.Subject("{topic}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return balance.Config{Config: servers.Config{
+		DatabaseURL: w.Database, NATS: stream.ConnConfig{URL: w.NC.ConnectedUrl()}, Stream: w.StreamName, Subject: subject,
+		Slot: slot.Config{
+			Slot: w.Slot, Publication: w.Publication, Tables: []outbox.Table{{Schema: "public", Name: "outbox"}},
+			Layout: outbox.Layout{Subject: subject},
+		},
+	}}
+}
+
 // One event after the other, at each place where an event can be.
 func TestTraceTellsThePlaces(t *testing.T) {
 	t.Parallel()
@@ -224,17 +240,8 @@ func TestFindReadsLittle(t *testing.T) {
 	id := uuid.NewString()
 	w.Exec(`INSERT INTO outbox (id, topic, payload, created_at) VALUES ($1, 'x', '{}', now() - interval '1 hour')`, id)
 	w.WaitCount(51)
-	subject, err := outbox.ParseTemplate(w.Subject("{topic}"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	cfg := balance.Config{Most: 10, Config: servers.Config{
-		DatabaseURL: w.Database, NATS: stream.ConnConfig{URL: w.NC.ConnectedUrl()}, Stream: w.StreamName, Subject: subject,
-		Slot: slot.Config{
-			Slot: w.Slot, Publication: w.Publication, Tables: []outbox.Table{{Schema: "public", Name: "outbox"}},
-			Layout: outbox.Layout{Subject: subject},
-		},
-	}}
+	cfg := findConfig(t, w)
+	cfg.Most = 10
 	if found, err := balance.Find(sandbox.Patient(t), cfg, id); err != nil || found.Kind != balance.Stored {
 		t.Errorf("%v %+v", err, found)
 	}

@@ -131,7 +131,6 @@ func findEvent(ctx context.Context, cfg balance.Config, id string) (*traced, err
 	}
 	if found.Message != nil {
 		t.stored = found.Message
-		t.AggregateID = human.OrNil(cmp.Or(found.Message.AggregateID, found.AggregateID))
 		t.Message = new(tailEventOf(*found.Message, cfg.Slot.Slot))
 	}
 	for _, one := range found.Consumers {

@@ -45,6 +45,16 @@ func TestTraceOfATableWithoutAggregates(t *testing.T) {
 	omits(t, got, "  aggregate  ")
 }
 
+// PostgreSQL refuses to send a value that is no valid text, and the event's row must still be found.
+func TestTraceOfAnAggregateThatIsNoText(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := newWorldOn(t, asciiDatabase(t, sandbox.PG(t)), sandbox.JetStream(t).URL())
+	w.exec(`ALTER TABLE outbox DROP CONSTRAINT relay_can_store`)
+	w.exec(`INSERT INTO outbox (id, topic, payload, aggregate_id) VALUES ($1, 'order.placed', '{}', E'order-\xff')`, tracedID)
+	shows(t, relay(t, w.env, "trace --json "+tracedID), `"table": "public.outbox"`, `"aggregate_id": null`)
+}
+
 // Somebody who knows only the order gives trace or the page its name. Both answer with a command that finds its events.
 func TestTraceOfAnAggregatePrintsTheSearch(t *testing.T) {
 	t.Parallel()
