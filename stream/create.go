@@ -95,6 +95,10 @@ func (c streamConfig) refused(err error) error {
 		e.Fix = "give relay setup or relay stream create a size, for example --max-bytes 1GiB"
 	case codeNoStorage, codeMaxBytesTooLarge:
 		e.Fix = "choose a smaller --max-bytes, or raise the storage limit of the account or the server (max_file_store)"
+	case codeNoPeers: // a cluster has this one code for all reasons, and names them in the text
+		e.Code = finding.StreamUnknown
+		e.Fix = "check that as many NATS servers run as --replicas asks for\n" +
+			"if their storage is insufficient, choose a smaller --max-bytes, or raise their max_file_store"
 	case codeNoTier:
 		e.Fix = fmt.Sprintf("the account has no tier R%d: give relay setup or relay stream create the --replicas of one that it has (nats account info)", c.Replicas)
 	default:
@@ -141,6 +145,7 @@ func (o Options) diff(s State) []string {
 
 // JetStream's err_codes for a stream that it does not create.
 const (
+	codeNoPeers          = 10005 // too few servers of a cluster can take the stream
 	codeNoStorage        = 10047
 	codeOverlap          = 10065 // another stream has the subjects
 	codeMaxBytesRequired = 10113

@@ -4,12 +4,15 @@ import (
 	"net"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/stream"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -79,4 +82,26 @@ func TestStreamRunsOutOfStorage(t *testing.T) {
 	s.must(err)
 	reconfigure(t, s.World, func(c *jetstream.StreamConfig) { c.MaxBytes = larger })
 	s.WaitCount(6)
+}
+
+// A cluster refuses a stream that is too large for its servers with another error than a single server does.
+func TestClusterHasNoRoomForTheStream(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	ctx := sandbox.Patient(t)
+	cluster, err := sandbox.StartNATSCluster(ctx, sandbox.NATSConfig{})
+	sandbox.Require(t, err)
+	t.Cleanup(func() { _ = cluster.Close() })
+	nc, err := stream.DialAPI(ctx, stream.ConnConfig{URL: cluster.URL()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	tooLarge := stream.Options{Name: "OUTBOX", SubjectTemplate: "outbox.{topic}", Replicas: 3, MaxBytes: 1 << 55}
+	var refusal error
+	sandbox.WaitFor(t, harness.Limit, "the cluster has a leader, which refuses the size", func() (bool, error) {
+		_, _, _, refusal = stream.Create(ctx, nc, "", tooLarge)
+		return refusal != nil && strings.Contains(refusal.Error(), "insufficient storage"), refusal
+	})
+	says(t, "the fix", finding.Fix(refusal), "--max-bytes", "max_file_store")
 }
