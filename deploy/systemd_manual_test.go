@@ -70,7 +70,7 @@ func TestManualsShellHasTheOriginalOfEachCredential(t *testing.T) {
 	dropIn := systemdBlock(t, "LoadCredential=")
 	for _, credential := range regexp.MustCompile(`LoadCredential=(.+):(.+)`).FindAllStringSubmatch(dropIn, -1) {
 		name, original := credential[1], credential[2]
-		variable := regexp.MustCompile(`Environment=(\w+)=%d/` + regexp.QuoteMeta(name) + `\n`).FindStringSubmatch(dropIn)
+		variable := regexp.MustCompile(`Environment=(\w+)=/run/credentials/relay\.service/` + regexp.QuoteMeta(name) + `\n`).FindStringSubmatch(dropIn)
 		if variable == nil {
 			t.Fatalf("no variable of the drop-in names the credential %s", name)
 		}

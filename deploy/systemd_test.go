@@ -17,7 +17,7 @@ func TestSystemd(t *testing.T) {
 	}
 	for _, want := range []string{
 		"\nRestart=always\n", "\nRestartPreventExitStatus=2 4 5 6\n", "\nTimeoutStopSec=20s\n", "\nDynamicUser=yes\n", "\nProtectSystem=strict\n", "\nNoNewPrivileges=yes\n",
-		"\nLimitCORE=0\n", "\nEnvironment=HOME=/tmp\n", "after a rotation, run systemctl restart relay.\n#LoadCredential=",
+		"\nLimitCORE=0\n", "after a rotation, run systemctl restart relay.\n#LoadCredential=",
 	} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("no line %q", strings.TrimSpace(want))

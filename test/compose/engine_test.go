@@ -36,6 +36,7 @@ func TestUnderEngine(t *testing.T) {
 		{"restart", restart},
 		{"down and up", downAndUp},
 		{"lost slot", lostSlot},
+		{"lost slot without setup", lostSlotWithoutSetup},
 		{"failed first setup", failedFirstSetup},
 	} {
 		if !t.Run(step.name, func(t *testing.T) { step.run(t, project) }) {
@@ -47,8 +48,11 @@ func TestUnderEngine(t *testing.T) {
 // Without the variable the test is skipped, and the workflow would pass all the same.
 func TestWorkflowGivesAnEngine(t *testing.T) {
 	t.Parallel()
-	if !strings.Contains(readFile(t, ".github/workflows/ci.yml"), engineEnv+": ") {
-		t.Errorf("ci.yml does not set %s", engineEnv)
+	workflow := readFile(t, ".github/workflows/ci.yml")
+	for _, want := range []string{engineEnv + ": ${{ matrix.engine }}", " engine: unix://"} {
+		if !strings.Contains(workflow, want) {
+			t.Errorf("ci.yml lacks %q", want)
+		}
 	}
 }
 
@@ -113,12 +117,35 @@ func downAndUp(t *testing.T, s stack) {
 }
 
 func lostSlot(t *testing.T, s stack) {
+	loseSlot(t, s)
+	upFails(t, s, "relay repair")
+	repairSlot(t, s)
+}
+
+// lostSlotWithoutSetup has the engine start the relay, as its restart policy does. The relay then exits again and again.
+func lostSlotWithoutSetup(t *testing.T, s stack) {
+	container := s.compose(t, "ps", "--quiet", "relay")
+	loseSlot(t, s)
+	s.docker(t, "start", container)
+	sandbox.WaitFor(t, sandbox.Patience, "the relay's log names the repair", func() (bool, error) {
+		log, err := s.try(t, "compose", "logs", "relay")
+		return strings.Contains(log, "relay repair"), err
+	})
+	repairSlot(t, s)
+}
+
+// loseSlot stops the relay, and drops the slot while an event is pending.
+func loseSlot(t *testing.T, s stack) {
+	t.Helper()
 	s.compose(t, "stop", "relay")
 	s.sql(t, insertEvent)
 	s.waitForSQL(t, "SELECT NOT active FROM pg_replication_slots")
 	s.sql(t, "SELECT pg_drop_replication_slot('outbox_relay')")
-	upFails(t, s, "relay repair")
+}
 
+// repairSlot pastes the manual's commands for a lost slot.
+func repairSlot(t *testing.T, s stack) {
+	t.Helper()
 	lines := manual(t, "repair")
 	repair := s.paste(t, lines[0])
 	repair.shows(t, "[y/N]")

@@ -5,8 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -49,6 +49,9 @@ func TestReadmeRepeatsMeasuredFigures(t *testing.T) {
 
 		after("| median delay", 0):          after(relay, 4),
 		after("| median delay", 1):          after(poller, 4),
+		after("| median delay", 2):          after("| Debezium, defaults", 3),
+		`or (\d+) ms if it polls`:           after("| Debezium, `poll", 3),
+		after("| WAL per event", 2):         after("| Debezium, defaults", 1),
 		after("| PostgreSQL's CPU time", 0): after(relay, 2),
 		after("| PostgreSQL's CPU time", 1): after(poller, 2),
 		after("| WAL per event", 0):         after(relay, 0),
