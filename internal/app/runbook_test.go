@@ -176,26 +176,14 @@ func TestRunbookHasEveryCode(t *testing.T) {
 	}
 }
 
-// A section that names none of its codes is about all of them alike. One that tells them apart must not leave one out,
-// or relay explain leads its reader to a table without that row.
+// relay explain must not lead its reader to a section that does not mention the reader's code.
 func TestRunbookSectionsLeaveNoCodeOut(t *testing.T) {
 	t.Parallel()
-	named, omitted := map[string][]string{}, map[string][]string{} // the codes of each section
 	for _, code := range codes(t) {
 		section := finding.Code(code).Section()
-		if strings.Contains(docs.Section(section), "`"+code+"`") {
-			named[section] = append(named[section], code)
-		} else {
-			omitted[section] = append(omitted[section], code)
+		if !strings.Contains(docs.Section(section), "`"+code+"`") {
+			t.Errorf("section %s does not explain %s", section, code)
 		}
-	}
-	for section := range named {
-		if len(omitted[section]) > 0 {
-			t.Errorf("section %s explains %v, but not %v", section, named[section], omitted[section])
-		}
-	}
-	if len(named["stalled"]) == 0 {
-		t.Error("no code is found in section stalled: is the search broken?")
 	}
 }
 
