@@ -60,9 +60,9 @@ linters:
             - {pkg: github.com/relay/relay/, desc: this package imports no other of ours}
 
         inbox:
-          files: ["!$test", "${config-path}/{inbox,internal/consumer/inboxrow,internal/postgres/exposure,internal/text/sqlfix}/**"]
+          files: ["!$test", "${config-path}/{inbox,internal/consumer/inboxrow,internal/postgres/exposure,internal/text/sqlfix,internal/text/wildcard}/**"]
           list-mode: lax
-          allow: [github.com/relay/relay/internal/consumer/inboxrow$, github.com/relay/relay/internal/limits$, github.com/relay/relay/internal/postgres/exposure$, github.com/relay/relay/internal/text/sqlfix$, github.com/relay/relay/outbox$]
+          allow: [github.com/relay/relay/internal/consumer/inboxrow$, github.com/relay/relay/internal/limits$, github.com/relay/relay/internal/postgres/exposure$, github.com/relay/relay/internal/text/sqlfix$, github.com/relay/relay/internal/text/wildcard$, github.com/relay/relay/outbox$]
           deny:
             - {pkg: github.com/relay/relay/, desc: a consumer links nothing of the relay}
 

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/text/wildcard"
 )
 
 // Handlers has a handler for each subject of a [Service]. The keys are written like Service.Subjects, with wildcards
@@ -35,7 +37,7 @@ func (h Handlers) validate() error {
 			return configError(fmt.Sprintf("the handler of %q is nil", subject))
 		}
 		for _, other := range subjects[:i] {
-			if overlaps(patternOf(other), patternOf(subject)) {
+			if wildcard.Overlap(patternOf(other), patternOf(subject)) {
 				return configError(fmt.Sprintf("the keys %q and %q of Handlers overlap: an event can have only one handler", other, subject))
 			}
 		}

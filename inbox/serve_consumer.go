@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/consumer/inboxrow"
+	"github.com/relay/relay/internal/text/wildcard"
 )
 
 // consumerConfigs returns the JetStream consumers that the service wants: one, or one for each partition.
@@ -115,7 +116,7 @@ func canHave(stream jetstream.StreamConfig, subject string) bool {
 		return true
 	}
 	return slices.ContainsFunc(filtersOf(subject), func(filter string) bool {
-		return slices.ContainsFunc(stream.Subjects, func(stored string) bool { return overlaps(stored, filter) })
+		return slices.ContainsFunc(stream.Subjects, func(stored string) bool { return wildcard.Overlap(stored, filter) })
 	})
 }
 

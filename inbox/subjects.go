@@ -48,20 +48,6 @@ func covers(wide, narrow string) bool {
 	}
 }
 
-// overlaps reports whether some subject matches both.
-func overlaps(one, other string) bool {
-	a, b := strings.Split(one, "."), strings.Split(other, ".")
-	for i := range min(len(a), len(b)) {
-		switch {
-		case a[i] == ">", b[i] == ">":
-			return true
-		case a[i] != b[i] && a[i] != "*" && b[i] != "*":
-			return false
-		}
-	}
-	return len(a) == len(b)
-}
-
 // filtersOf returns the filters that a service's subject stands for: one for each of its partitions, or else the
 // subject itself.
 func filtersOf(subject string) []string {

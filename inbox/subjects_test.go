@@ -6,6 +6,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/text/wildcard"
 )
 
 func TestUnion(t *testing.T) {
@@ -53,8 +55,8 @@ func TestCoversAndOverlapsAgreeWithTheServer(t *testing.T) {
 					all, some = all && matches, some || matches
 				}
 			}
-			if covers(one, other) != all || overlaps(one, other) != some {
-				t.Errorf("%s and %s: covers %t, overlaps %t", one, other, covers(one, other), overlaps(one, other))
+			if covers(one, other) != all || wildcard.Overlap(one, other) != some {
+				t.Errorf("%s and %s: covers %t, overlaps %t", one, other, covers(one, other), wildcard.Overlap(one, other))
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/wildcard"
 	"github.com/relay/relay/stream"
 )
 
@@ -37,22 +38,7 @@ func (f tailFilter) misses(s stream.State) bool {
 	if f.subjects == "" || storesOthers {
 		return false
 	}
-	return !slices.ContainsFunc(s.Subjects, func(taken string) bool { return subjectsOverlap(taken, f.subjects) })
-}
-
-// subjectsOverlap reports whether some subject matches both patterns.
-func subjectsOverlap(one, other string) bool {
-	a := strings.Split(one, ".")
-	b := strings.Split(other, ".")
-	for i := range min(len(a), len(b)) {
-		switch {
-		case a[i] == ">", b[i] == ">":
-			return true
-		case a[i] != b[i] && a[i] != "*" && b[i] != "*":
-			return false
-		}
-	}
-	return len(a) == len(b)
+	return !slices.ContainsFunc(s.Subjects, func(taken string) bool { return wildcard.Overlap(taken, f.subjects) })
 }
 
 // newFilter returns a setting that narrows one answer, and is taken exactly as given. It has no variable, which would
