@@ -59,6 +59,9 @@ func Find(ctx context.Context, cfg Config, id string) (t *Trace, err error) {
 	if !t.Read && ctx.Err() == nil {
 		err = errors.Join(err, cfg.traceStream(ctx, nil, t, tracedRow{}))
 	}
+	if t.Message != nil {
+		t.AggregateID = cmp.Or(t.Message.AggregateID, t.AggregateID)
+	}
 	return t, err
 }
 
@@ -129,7 +132,7 @@ func isDataException(err error) bool {
 }
 
 // traceStream completes the trace after the search for the row. It looks for the event's message, gives the verdict,
-// and adds the message's aggregate and the stream's consumers. conn is needed only if the event has a row.
+// and adds the stream's consumers if there is a message. conn is needed only if the event has a row.
 func (cfg Config) traceStream(ctx context.Context, conn *pgx.Conn, t *Trace, row tracedRow) error {
 	if id, err := uuid.Parse(t.ID); err == nil && id.Version() == 7 && t.CreatedAt.IsZero() {
 		t.CreatedAt = time.Unix(id.Time().UnixTime())
@@ -155,7 +158,6 @@ func (cfg Config) traceStream(ctx context.Context, conn *pgx.Conn, t *Trace, row
 		if t.Message == nil {
 			return nil
 		}
-		t.AggregateID = cmp.Or(t.Message.AggregateID, t.AggregateID)
 		t.Consumers, err = r.Consumers(ctx)
 		return err
 	})

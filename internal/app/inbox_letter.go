@@ -36,7 +36,7 @@ func (a *app) inboxLetter(ctx context.Context, i consumerInbox, id string) error
 		return err
 	})
 	if errors.Is(err, inbox.ErrNotDead) {
-		const hint = "--event takes an event's id: if you know only the aggregate, look for it in that list, which shows both"
+		const hint = "if you know only the aggregate, find its event's id in that list, and give that id to --event"
 		return &finding.Error{Err: err, Fix: "relay inbox dead" + i.address + "\n" + hint}
 	}
 	if err != nil {

@@ -32,7 +32,7 @@ func (f tailFilter) matches(m *stream.Message) bool {
 	return f.subjects == "" || stream.Covered([]string{f.subjects}, m.Subject)
 }
 
-// misses reports whether the filter matches no subject that the stream stores.
+// misses reports whether the filter matches no subject that the stream takes now.
 func (f tailFilter) misses(s stream.State) bool {
 	storesOthers := s.Mirror || s.Sources || s.SubjectTransform // than those in s.Subjects
 	if f.subjects == "" || storesOthers {
@@ -192,19 +192,21 @@ func (t *tail) showScanned(ctx context.Context, r *stream.Reader, m stream.Messa
 	return t.show(whole)
 }
 
-// reportNoMatch says that the search has found nothing. It adds the stream's subjects if the filter misses them all, or
-// else the command that searches the whole stream. That goes to stderr, because scripts take each line of the output
-// for a message.
+// reportNoMatch says that the search has found nothing, names the stream's subjects if the filter misses them all, and
+// prints the command that searches the whole stream, whose older messages can have other subjects. All that goes to
+// stderr, because scripts take each line of the output for a message.
 func (t *tail) reportNoMatch(s stream.State) {
 	t.search.clear()
 	text := "no event in stream " + t.c.Stream + " matches"
-	switch {
-	case t.filter.misses(s):
-		text += ": the stream takes only the subjects " + human.Printable(strings.Join(s.Subjects, ", ")) + "\n"
-	case t.search.whole:
-		text += "\n"
-	default:
-		text += " in the part that was searched\n" + t.c.next("relay tail --since 1  # searches the whole stream")
+	if !t.search.whole {
+		text += " in the part that was searched"
+	}
+	if t.filter.misses(s) {
+		text += ": the stream now takes only the subjects " + human.Printable(strings.Join(s.Subjects, ", "))
+	}
+	text += "\n"
+	if !t.search.whole {
+		text += t.c.next("relay tail --since 1  # searches the whole stream")
 	}
 	_, _ = io.WriteString(t.search.notes, t.search.style.Flow(text)) // like the log, it has nowhere to report a failure
 }

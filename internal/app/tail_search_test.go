@@ -199,24 +199,26 @@ func TestTailNamesTheSubjectsThatItsFilterMisses(t *testing.T) {
 	const subjects = "outbox.>, audit.*.v1"
 	for _, filter := range []string{"order.placed", "order.>", "outbox", "*", "audit.*", "audit.*.v2", "audit.a.v1.>", "order.* --since 1"} {
 		got := s.must("tail --no-follow --subject-filter " + filter)
-		if got.stdout != "" || !strings.Contains(got.stderr, subjects) || strings.Contains(got.stderr, "next:") {
+		if got.stdout != "" || !strings.Contains(got.stderr, subjects) {
 			t.Errorf("%s: %+v", filter, got)
 		}
 	}
-	advisesAWiderSearch := func(filter string) {
+	// An older message can have a subject that the stream has taken at that time.
+	shows(t, s.must("tail --no-follow --subject-filter order.placed"), "next: relay tail --since 1")
+	blamesNoSubject := func(filter string) {
 		t.Helper()
 		got := s.must("tail --no-follow --aggregate order-43 --subject-filter " + filter)
 		shows(t, got, "next: relay tail --since 1")
 		omits(t, got, subjects)
 	}
 	for _, filter := range []string{"outbox.order.paid", "*.order.paid", ">", "audit.a.*", "audit.>"} {
-		advisesAWiderSearch(filter)
+		blamesNoSubject(filter)
 	}
 
 	// A stream that rewrites subjects stores others than those that it takes.
 	config.SubjectTransform = &jetstream.SubjectTransformConfig{Source: "outbox.>", Destination: "order.>"}
 	configure()
-	advisesAWiderSearch("order.placed")
+	blamesNoSubject("order.placed")
 }
 
 // No test can wait for a day, so this one asks where the search begins.
