@@ -320,3 +320,22 @@ func (b *browser) shot(path string) {
 		b.t.Fatal(err)
 	}
 }
+
+// The runbook has long commands and wide tables, which must not make the whole page scroll sideways.
+func TestRunbookFitsTheScreen(t *testing.T) {
+	sandbox.Long(t)
+	b := startBrowser(t)
+	now := time.Now()
+	server := httptest.NewServer(scenes(now)[0].page(t, now))
+	defer server.Close()
+	for _, width := range []int{1000, 390} {
+		address := fmt.Sprint(server.URL, "/runbook?", width)
+		b.look(address, width, false)
+		sandbox.WaitFor(t, sandbox.Patience, "the runbook is there", func() (bool, error) {
+			return b.eval("document.readyState === 'complete' && location.href === '"+address+"' && !!document.querySelector('.text pre')") == "true", nil
+		})
+		if got := b.eval("document.documentElement.scrollWidth"); got != fmt.Sprint(width) {
+			t.Errorf("%s wide, want %d: something sticks out", got, width)
+		}
+	}
+}
