@@ -183,7 +183,7 @@ func TestTailSaysHowFarItHasSearched(t *testing.T) {
 	omits(t, got, "24 hours", "next:")
 }
 
-// A wider search cannot help a filter that misses all subjects of the stream.
+// A filter that misses all subjects of the stream usually lacks their prefix, so the answer shows them.
 func TestTailNamesTheSubjectsThatItsFilterMisses(t *testing.T) {
 	t.Parallel()
 	s := newSearched(t)
