@@ -43,7 +43,11 @@ func TestRollout(t *testing.T) {
 		rollOut(t, "ab73fee", inbox.DDL())
 	})
 	t.Run("0.8.0", func(t *testing.T) { rollOut(t, "e42558d", inbox.DDL()) })
-	t.Run("0.9.0", func(t *testing.T) { rollOut(t, "973987c", inbox.DDL()) })
+	t.Run("0.9.0", func(t *testing.T) {
+		sandbox.Full(t) // the next release has the same tables
+		rollOut(t, "973987c", inbox.DDL())
+	})
+	t.Run("0.10.0", func(t *testing.T) { rollOut(t, "4954b2c", inbox.DDL()) })
 }
 
 func rollOut(t *testing.T, release, oldTables string) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -54,7 +55,7 @@ func TestUpgrade(t *testing.T) {
 				})
 			}
 			// Those count a sweep's rows, and mark the partitions of a job.
-			if release == "ab73fee" || release == "e42558d" || release == "973987c" {
+			if slices.Contains([]string{"ab73fee", "e42558d", "973987c", "4954b2c"}, release) {
 				t.Run("sweep", func(t *testing.T) {
 					t.Parallel()
 					fullIfRepeated(t, release)
@@ -66,7 +67,8 @@ func TestUpgrade(t *testing.T) {
 					inheritsPartitions(t, old.relay)
 				})
 			}
-			if release == "e42558d" || release == "973987c" { // their manual repair notes its rows in doubt
+			// Their manual repair notes its rows in doubt.
+			if slices.Contains([]string{"e42558d", "973987c", "4954b2c"}, release) {
 				t.Run("repair", func(t *testing.T) {
 					t.Parallel()
 					fullIfRepeated(t, release)
@@ -83,10 +85,11 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// fullIfRepeated leaves a case of 0.8.0 to the full run, because a later release has the same case in every long run.
+// fullIfRepeated leaves a case of 0.8.0 or 0.9.0 to the full run, because a later release has the same case in every
+// long run.
 func fullIfRepeated(t *testing.T, release string) {
 	t.Helper()
-	if release == "e42558d" {
+	if release == "e42558d" || release == "973987c" {
 		sandbox.Full(t)
 	}
 }
