@@ -56,7 +56,7 @@ func (a *app) readSubjectFilter(s *setting) string {
 	if text == "" {
 		return ""
 	}
-	const longest = 1024 // the filter becomes part of a request's subject, and NATS closes the connection for a long one
+	const longest = 1024 // as for the subject of an event
 	words := strings.Split(text, ".")
 	hasPartialWildcard := func(word string) bool { return len(word) > 1 && strings.ContainsAny(word, "*>") }
 	switch {
@@ -144,6 +144,8 @@ func (t *tail) searchStream(ctx context.Context) error {
 		return err
 	}
 	defer nc.Close()
+	// The server gets no filter. It would look for the next match under a lock that each write needs, and so stop
+	// delivery for as long as that takes.
 	r := &stream.Reader{Conn: nc, Domain: conn.JSDomain, Subjects: ">"}
 	if r.Stream, err = stream.Inspect(ctx, nc, r.Domain, t.cfg.Stream); err != nil {
 		return err
@@ -155,7 +157,6 @@ func (t *tail) searchStream(ctx context.Context) error {
 		}
 	}
 	last := r.Stream.LastSeq
-	r.Subjects = cmp.Or(t.filter.subjects, ">")
 	var showErr error
 	err = r.Scan(ctx, from, last, func(m stream.Message) bool {
 		t.search.advance(m.Sequence-from, last-from+1)
@@ -193,8 +194,8 @@ func (t *tail) showScanned(ctx context.Context, r *stream.Reader, m stream.Messa
 }
 
 // reportNoMatch says that the search has found nothing, names the stream's subjects if the filter misses them all, and
-// prints the command that searches the whole stream, whose older messages can have other subjects. All that goes to
-// stderr, because scripts take each line of the output for a message.
+// says how to search the whole stream, whose older messages can have other subjects. All that goes to stderr, because
+// scripts take each line of the output for a message.
 func (t *tail) reportNoMatch(s stream.State) {
 	t.search.clear()
 	text := "no event in stream " + t.c.Stream + " matches"
@@ -206,7 +207,8 @@ func (t *tail) reportNoMatch(s stream.State) {
 	}
 	text += "\n"
 	if !t.search.whole {
-		text += t.c.next("relay tail --since 1  # searches the whole stream")
+		// A printed command would have a placeholder for a filter that looks like a password, and would find nothing.
+		text += "  to search the whole stream, run the same command with --since 1\n"
 	}
 	_, _ = io.WriteString(t.search.notes, t.search.style.Flow(text)) // like the log, it has nowhere to report a failure
 }

@@ -23,6 +23,8 @@ var oddAggregates = []string{
 	"-42", "--stream", "it's \"so\"", "a  b", "$(echo x) `y` #z", "&&", "é订单\u00a0", "\ufeff1", "a\x1b[2J\u009bb\x7f", `a\tb`, "a%20b", "*", "<b>&amp;",
 }
 
+const widerSearchHint = "run the same command with --since 1"
+
 // searched is a stream on a server with the checklist's permissions. Commands run as the user relay, without a database.
 type searched struct {
 	*world
@@ -172,15 +174,15 @@ func TestTailSaysHowFarItHasSearched(t *testing.T) {
 		if !strings.Contains(got.stderr, "the last 24 hours") || strings.Count(got.stdout, "\n") != 3 {
 			t.Errorf("%s: %+v", args, got)
 		}
-		omits(t, got, "next:")
+		omits(t, got, widerSearchHint)
 	}
 	got := s.must("tail --no-follow --aggregate order-43")
-	if got.stdout != "" || printed(t, got, "relay tail --since 1 ") == "" {
+	if got.stdout != "" || !strings.Contains(got.stderr, widerSearchHint) {
 		t.Errorf("without a match: %+v", got)
 	}
 	got = s.must("tail --no-follow --aggregate order-43 --since 1")
 	shows(t, got, "no event in stream OUTBOX matches")
-	omits(t, got, "24 hours", "next:")
+	omits(t, got, "24 hours", widerSearchHint)
 }
 
 // A filter that misses all subjects of the stream usually lacks their prefix, so the answer shows them.
@@ -204,11 +206,11 @@ func TestTailNamesTheSubjectsThatItsFilterMisses(t *testing.T) {
 		}
 	}
 	// An older message can have a subject that the stream has taken at that time.
-	shows(t, s.must("tail --no-follow --subject-filter order.placed"), "next: relay tail --since 1")
+	shows(t, s.must("tail --no-follow --subject-filter order.placed"), widerSearchHint)
 	blamesNoSubject := func(filter string) {
 		t.Helper()
 		got := s.must("tail --no-follow --aggregate order-43 --subject-filter " + filter)
-		shows(t, got, "next: relay tail --since 1")
+		shows(t, got, widerSearchHint)
 		omits(t, got, subjects)
 	}
 	for _, filter := range []string{"outbox.order.paid", "*.order.paid", ">", "audit.a.*", "audit.>"} {
@@ -234,20 +236,64 @@ func TestTailSearchesADayByDefault(t *testing.T) {
 	}
 }
 
-func TestTailPrintsAWiderSearchThatCanBePasted(t *testing.T) {
+// A printed command would have a placeholder for an aggregate that looks like a password, and would find nothing.
+func TestTailSaysHowToWidenItsSearch(t *testing.T) {
 	t.Parallel()
 	s := newSearched(t)
-	for _, aggregate := range oddAggregates {
+	aggregates := append([]string{"user:alice@example.com"}, oddAggregates...)
+	for _, aggregate := range aggregates {
 		s.store("order.placed", aggregate)
 		s.store("user.seen", aggregate)
 	}
-	for n, aggregate := range oddAggregates {
-		got := relay(t, s.env[1:], "tail --no-follow --since 1ns --subject-filter outbox.order.> --nats-url "+s.broker.URL(), "--aggregate", aggregate)
+	const search = "tail --no-follow --since 1ns --subject-filter outbox.order.>"
+	for n, aggregate := range aggregates {
+		got := relay(t, s.env, search, "--aggregate", aggregate)
 		staysText(t, got.stderr)
-		wider := paste(t, s.env[1:], nextCommand(t, got.stderr))
+		shows(t, got, widerSearchHint)
+		omits(t, got, "VALUE")
+		wider := relay(t, s.env, search, "--aggregate", aggregate, "--since", "1")
 		if strings.Count(wider.stdout, "\n") != 1 || !strings.Contains(wider.stdout, idOf(2*n+1)) {
-			t.Errorf("%q: %s\n%+v", aggregate, got.stderr, wider)
+			t.Errorf("%q: %+v", aggregate, wider)
 		}
+	}
+}
+
+// The server looks for a filter's next match under a lock that each write needs, so that delivery would stop.
+func TestTailGivesTheServerNoFilter(t *testing.T) {
+	t.Parallel()
+	for name, others := range map[string]int{"single requests": 3, "a consumer": 300} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSearched(t)
+			for range others {
+				s.store("user.seen", "user-1")
+			}
+			s.store("order.placed", "order-42")
+			requests, err := s.admin.Conn().SubscribeSync("$JS.API.>")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := s.admin.Conn().Flush(); err != nil {
+				t.Fatal(err)
+			}
+			shows(t, s.must("tail --no-follow --subject-filter outbox.order.*"), idOf(others+1))
+			if err := s.admin.Conn().Flush(); err != nil {
+				t.Fatal(err)
+			}
+			count, _, err := requests.Pending()
+			if err != nil || count == 0 {
+				t.Fatalf("%d requests: %v", count, err)
+			}
+			for range count {
+				request, err := requests.NextMsg(sandbox.Patience)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if text := request.Subject + " " + string(request.Data); strings.Contains(text, "outbox.order") {
+					t.Errorf("the server got the filter: %s", text)
+				}
+			}
+		})
 	}
 }
 
@@ -271,7 +317,7 @@ func TestTailFollowsWithItsFilters(t *testing.T) {
 	old := s.start("tail", "--json", "--body", "--aggregate", "order-42", "--subject-filter", "outbox.order.*")
 	old.waitFor(t, old.out, `"payload 5"`)
 	fresh := s.start("tail", "--json", "--aggregate", "order-43")
-	fresh.waitFor(t, fresh.log, "relay tail --since 1 --aggregate order-43")
+	fresh.waitFor(t, fresh.log, widerSearchHint)
 	s.broker.Stop()
 	if err := s.broker.Start(t.Context()); err != nil {
 		t.Fatal(err)
