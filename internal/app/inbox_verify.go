@@ -71,13 +71,25 @@ func (a *app) readEffects(s effectSettings) *effectCheck {
 }
 
 // readVerifyEffects returns nil unless the command line asks for the consumers. The variables alone do not: they are
-// set for other commands, and verify has worked beside them without a consumer's database.
+// set for other commands, and verify has worked beside them without a consumer's database. Whoever has set the address
+// may expect the check, though, and gets a warning.
 func (a *app) readVerifyEffects(s effectSettings, asked *setting) *effectCheck {
 	if !a.reader.flag(asked) && !slices.ContainsFunc(s.all(), func(s *setting) bool { return len(s.given) > 0 }) {
+		a.warnOfUnusedInbox(s.address)
 		return nil
 	}
 	a.require(s.address)
 	return a.readEffects(s)
+}
+
+// warnOfUnusedInbox warns if a variable names a consumer's database that verify does not check.
+func (a *app) warnOfUnusedInbox(address *setting) {
+	values, variable := a.reader.lookUp(address)
+	if len(values) == 0 || values[0] == "" {
+		return
+	}
+	const text = "the consumers are not checked, because this variable alone does not ask for that: add --effects"
+	a.reader.doubts = append(a.reader.doubts, complaint{key: variable, text: text})
 }
 
 // reconcile compares what the consumers have acked with what their database has recorded, and adds a fix to the errors

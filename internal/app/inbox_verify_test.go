@@ -1,6 +1,7 @@
 package app
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -45,7 +46,12 @@ func TestVerifyReachesTheEffect(t *testing.T) {
 	stop()
 
 	w.exec(`WITH gone AS (DELETE FROM effects WHERE event_id > $1 RETURNING event_id) DELETE FROM processed_events WHERE event_id IN (TABLE gone)`, id("5"))
-	w.must("verify") // the variable alone changes nothing
+	unchecked := w.must("verify") // the variable alone checks no consumer, and verify says so
+	if !strings.Contains(unchecked.stderr, "--effects") || strings.Contains(unchecked.stdout, "consumer") {
+		t.Errorf("with the variable alone: %+v", unchecked)
+	}
+	omits(t, relay(t, w.env, "verify --effects"), "not checked")
+	omits(t, relay(t, append(slices.Clone(w.env), "RELAY_INBOX_URL="), "verify"), "not checked")
 	b.expect("", exitVerdict, effectCounts{effects.Handled: 3, effects.Discarded: 1, effects.Lost: 3})
 	b.expect(" --pruned-before 2999-01-01T00:00:00Z", exitOK, effectCounts{effects.Handled: 3, effects.Discarded: 1, effects.Pruned: 3})
 	traces("6", "acked, without a record")
