@@ -120,3 +120,20 @@ func TestPageTraces(t *testing.T) {
 	find("0192f3a1-7c0e-7b1c-9d4e-000000000002", ">not found<", "no row in public.outbox")
 	find("order-42", ">not found<", "relay trace order-42 --since 24h")
 }
+
+// Until an event's last attempt has failed, only the log of the consumer's service tells what happens to it.
+func TestTraceSaysWhereToLookForAnEventInWork(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	_, page := w.startRelay()
+	w.exec(`INSERT INTO outbox (id, topic, payload) VALUES ($1, 'order.created', '{}')`, tracedID)
+	waitPage(t, page, tracedID)
+	b := newBilling(w, w.database, jetstream.ConsumerConfig{Durable: "billing", AckPolicy: jetstream.AckExplicitPolicy})
+	const hint = "log of its service"
+	omits(t, w.must("trace "+tracedID), hint)
+	message, err := b.consumer.Next()
+	b.check(err)
+	shows(t, w.must("trace "+tracedID), "billing: in work: delivered, and not known to be acked", hint)
+	b.check(message.DoubleAck(t.Context()))
+	omits(t, w.must("trace "+tracedID), hint)
+}

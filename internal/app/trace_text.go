@@ -10,6 +10,7 @@ import (
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/consumer/effects"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/stream"
@@ -73,7 +74,7 @@ func (t *traced) addStreamLine(l *finding.List, c common) {
 func (c tracedConsumer) line() (text, fix string) {
 	d := c.Dead
 	if d == nil {
-		return c.Name + ": " + c.text(), ""
+		return c.Name + ": " + c.text(), c.hint()
 	}
 	text = fmt.Sprintf("%s: dead since %s, after %s: %s", c.Name, d.FailedAt.Format(time.RFC3339),
 		human.Plural(d.Attempts, "attempt", "attempts"), firstLine(d.Reason))
@@ -81,6 +82,16 @@ func (c tracedConsumer) line() (text, fix string) {
 		text += "; a retry is asked for"
 	}
 	return text, c.showDead + "\n" + c.Retry
+}
+
+// hint says where to look for an event that a consumer has received and not finished. Neither JetStream nor the
+// consumer's database knows whether its handler fails or hangs.
+func (c tracedConsumer) hint() string {
+	unfinished := c.Effect == effects.Waiting || c.Progress == stream.InWork && c.Effect == ""
+	if !unfinished {
+		return ""
+	}
+	return "if this lasts, search the log of its service for the aggregate: a handler may be failing or hanging"
 }
 
 // headline returns the level and the name of the event's state, which is the name that verify gives it. But the state
@@ -160,14 +171,6 @@ func (t *traced) searchCommand() string {
 	return "relay tail --aggregate" + separator + quote.Shell(t.ID) + " --no-follow  # if this is an aggregate, and no event's id"
 }
 
-// traceCommandFor returns the command that traces an id.
-func traceCommandFor(id string) string {
-	if strings.HasPrefix(id, "-") {
-		return "relay trace -- " + quote.Shell(id)
-	}
-	return "relay trace " + quote.Shell(id)
-}
-
 // text formats the lines of the answer for a terminal: the first, which has the verdict, as a heading, and the others
 // each behind its label. It ends with what to type next.
 func (t *traced) text(p human.OutputStyle, c common) string {
@@ -195,7 +198,8 @@ func (t *traced) text(p human.OutputStyle, c common) string {
 }
 
 var progressTexts = map[stream.Progress]string{ //nolint:gochecknoglobals // constant
-	stream.Done: "acked", stream.InWork: "in work", stream.NotDelivered: "not delivered yet",
+	stream.Done: "acked", stream.NotDelivered: "not delivered yet",
+	stream.InWork:     "in work: delivered, and not known to be acked",
 	stream.BeganLater: "never gets it, it began behind it", stream.OtherSubject: "never gets it, its filter has other subjects",
 	stream.Unavailable: "unavailable, its servers do not answer",
 }
@@ -229,7 +233,7 @@ func (c common) find(ctx context.Context, id string) finding.List {
 	t, err := findEvent(ctx, balance.Config{Config: c.Config, Most: pageMessages}, id)
 	l := t.lines(c)
 	next := t.next()
-	command := traceCommandFor(id)
+	command := "relay trace " + quote.Argument(id)
 	notFound := t.State == balance.Unknown.String() && t.Reason != nil && t.Table == nil
 	switch {
 	case t.MendSQL != nil:

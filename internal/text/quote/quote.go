@@ -32,6 +32,14 @@ func Shell(s string) string {
 	return `"$(printf '` + string(format) + `')"` + strings.Repeat(`$'\n'`, len(s)-len(body))
 }
 
+// Argument is [Shell] for the last argument of a command, which must not be taken for a flag.
+func Argument(s string) string {
+	if strings.HasPrefix(s, "-") {
+		return "-- " + Shell(s)
+	}
+	return Shell(s)
+}
+
 func alphanumeric(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
 }
