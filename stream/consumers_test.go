@@ -126,3 +126,38 @@ func TestJudgeConsumers(t *testing.T) {
 		}
 	}
 }
+
+// The viewer's connection lasts as long as Prometheus scrapes, so it must notice a permission that is granted later.
+func TestViewerAsksAgainAfterARefusal(t *testing.T) {
+	t.Parallel()
+	user := func(denied string) []*server.User {
+		permissions := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{denied}}}
+		return []*server.User{{Username: "relay", Password: "x", Permissions: permissions}}
+	}
+	options := &server.Options{JetStream: true, Users: user("$JS.API.CONSUMER.LIST.OUTBOX")}
+	srv := sandbox.NATSServer(t, options)
+	nc := dial(t, ConnConfig{URL: srv.ClientURL(), User: "relay", Password: "x"})
+	if _, _, _, err := Create(t.Context(), nc, "", Options{Name: "OUTBOX", SubjectTemplate: "outbox.{topic}"}); err != nil {
+		t.Fatal(err)
+	}
+	v := NewViewer(nc, "", "OUTBOX")
+	expect := func(when string, want error) {
+		t.Helper()
+		if view, err := v.Look(t.Context(), 0); err != nil || !errors.Is(view.Unknown, want) {
+			t.Fatalf("%s: %v, %v", when, view.Unknown, err)
+		}
+	}
+	expect("at first", ErrNoPermission)
+	v.refusedAt = v.refusedAt.Add(-refusalLasts)
+	expect("later", ErrNoPermission)
+
+	granted := options.Clone()
+	granted.Users = user("other")
+	if err := srv.ReloadOptions(granted); err != nil {
+		t.Fatal(err)
+	}
+	v.refusedAt = time.Now().Add(time.Hour) // however long the reload has taken
+	expect("soon after a refusal", ErrNoPermission)
+	v.refusedAt = time.Now().Add(-refusalLasts)
+	expect("with the permission", nil)
+}

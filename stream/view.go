@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/nats-io/nats.go"
 )
@@ -20,6 +21,8 @@ type View struct {
 type Viewer struct {
 	reader Reader
 	view   View // of the last look
+
+	refusedAt time.Time // when the server last refused the list of consumers
 
 	slot, template string // what Expect has set; empty: no look searches for cut-off consumers
 }
@@ -53,10 +56,7 @@ func (v *Viewer) Look(ctx context.Context, newest int) (View, error) {
 	}
 	v.view.State = state
 	v.reader.Stream = state
-	// Unknown is why the last look could not list the consumers. Do not repeat a refused request: the server logs each.
-	if !errors.Is(v.view.Unknown, ErrNoPermission) {
-		v.view.Consumers, v.view.Unknown = v.reader.Consumers(ctx)
-	}
+	v.readConsumers(ctx)
 	if v.template != "" {
 		v.reader.FindCutOff(ctx, v.view.Consumers, v.slot, v.template)
 	}
@@ -64,6 +64,21 @@ func (v *Viewer) Look(ctx context.Context, newest int) (View, error) {
 		err = v.readNewest(ctx, newest)
 	}
 	return v.view, err
+}
+
+// refusalLasts is the pause before a refused request is repeated. The server logs each refusal, but a reload of its
+// configuration can grant the permission to a connection that is open.
+const refusalLasts = time.Minute
+
+// readConsumers brings view.Consumers and view.Unknown up to date, unless the server has just refused the request.
+func (v *Viewer) readConsumers(ctx context.Context) {
+	if time.Since(v.refusedAt) < refusalLasts {
+		return
+	}
+	v.view.Consumers, v.view.Unknown = v.reader.Consumers(ctx)
+	if errors.Is(v.view.Unknown, ErrNoPermission) {
+		v.refusedAt = time.Now()
+	}
 }
 
 // readNewest brings view.Newest up to date: up to most messages, the newest first. It reads only messages after the
