@@ -166,6 +166,8 @@ const (
 	StoredAgain           Code = "stored_again"             // an event may be in the stream twice
 	OrderBroken           Code = "order_broken"             // an event is in the stream, and an earlier one is not
 	ConsumerStuck         Code = "consumer_stuck"           // messages wait for a consumer, and it acks none
+	ConsumerLate          Code = "consumer_late"            // an event has waited long for a consumer that acks others
+	ConsumersUnknown      Code = "consumers_unknown"        // relay cannot see the consumers, so it cannot report a late one
 	ConsumerExpired       Code = "consumer_expired"         // messages have left the stream before a consumer had them
 	ConsumerPartitions    Code = "consumer_partitions"      // a consumer is for another number of partitions than the subject has
 )

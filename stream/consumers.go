@@ -28,7 +28,8 @@ type Consumer struct {
 	Expired     uint64    // messages of any subject that have left the stream since its position; 0 while it keeps up
 
 	info            consumerInfo
-	oldestAggregate string // of the oldest message that it has not acked
+	oldestEvent     string // the id in the oldest message that it has not acked
+	oldestAggregate string // of that message
 	cutOff          bool   // its filter gets no new events of the slot; FindCutOff sets it
 }
 
@@ -42,6 +43,10 @@ func (c *Consumer) Subjects() []string {
 
 // Created returns when the consumer was created.
 func (c *Consumer) Created() time.Time { return c.info.Created }
+
+// Oldest returns the event's id and the aggregate of the oldest message that the consumer has not acked. Each is empty
+// if that message lacks it, or if there is no such message.
+func (c *Consumer) Oldest() (eventID, aggregateID string) { return c.oldestEvent, c.oldestAggregate }
 
 // consumerInfo is the server's answer about one consumer.
 type consumerInfo struct {
@@ -164,6 +169,7 @@ func (r *Reader) examine(ctx context.Context, info consumerInfo) (Consumer, erro
 		return Consumer{}, err
 	}
 	c.Since = oldest.StoredAt
+	c.oldestEvent = oldest.EventID
 	c.oldestAggregate = oldest.AggregateID
 	return c, nil
 }
@@ -247,16 +253,21 @@ func JudgeConsumers(stream string, all []Consumer, after time.Duration, level fi
 
 // explainStandstill says why a consumer acks nothing, and what to do. name is its stream and name, for a command.
 func (c Consumer) explainStandstill(name string) (why, fix string) {
+	const logFix = "see the log of its service, and restart the service if a handler hangs"
 	switch {
 	case c.Paused:
 		return "it is paused", "if that should end: nats consumer resume " + name
 	case c.blocked():
 		why = fmt.Sprintf("its window of %d messages is full, and the oldest is of aggregate %.100q", c.info.AckPending, c.oldestAggregate)
-		return why, "see the log of its service; Hold in inbox.Config lets the other aggregates pass one that fails"
+		return why, logFix + "\nif one event keeps failing, Hold in inbox.Config lets the other aggregates pass"
 	case !c.Asked:
 		return "no process asks for them", "see that its service runs; delete the consumer only if nobody needs it any more"
 	}
-	return "its processes ask for messages and ack none", "see the log of its service"
+	why = "its processes ask for messages and ack none"
+	if c.oldestAggregate != "" {
+		why += fmt.Sprintf(", and the oldest is of aggregate %.100q", c.oldestAggregate)
+	}
+	return why, logFix
 }
 
 func waits(n uint64) string {

@@ -341,3 +341,8 @@ func metricNames(t *testing.T, g prometheus.Gatherer) map[string]bool {
 	}
 	return names
 }
+
+func TestExplainTakesATitleInTheSingular(t *testing.T) {
+	t.Parallel()
+	shows(t, relay(t, nil, "explain", "dead letter"), "Dead letters", "relay inbox retry")
+}

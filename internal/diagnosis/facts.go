@@ -34,7 +34,7 @@ func (s Facts) Faults() finding.List {
 	if s.StreamErr != nil {
 		l = append(l, finding.Of("stream", s.StreamErr))
 	}
-	return slices.Concat(l, s.StreamFaults(), s.Stalled(), s.Expired(), s.otherPartitions())
+	return slices.Concat(l, s.StreamFaults(), s.Stalled(), s.Late(), s.Expired(), s.otherPartitions())
 }
 
 // StreamFaults returns what is wrong with the stream's limits and settings.

@@ -15,6 +15,7 @@ const (
 	eventsMissing
 	eventsUnverified
 	consumersStalled
+	consumersLate
 	twoPrimaries
 	replicaSilent
 )
@@ -37,19 +38,27 @@ func Headline(f finding.Finding, all finding.List, leading bool) string {
 	case eventsUnverified:
 		return "some events are unverified"
 	case consumersStalled:
-		switch stalled := count(all, f.Code); {
-		case !leading: // only the leader's headline names stalled consumers
-			return ""
-		case stalled > 1:
-			return fmt.Sprintf("%d consumers are stalled", stalled)
-		}
-		return f.About + " is stalled"
+		return consumersHeadline(f, all, leading, "stalled")
+	case consumersLate:
+		return consumersHeadline(f, all, leading, "late")
 	case checkFails: // every code without a headline of its own
 		if f.Level == finding.Fail {
 			return "a check fails"
 		}
 	}
 	return ""
+}
+
+// consumersHeadline names the consumer of a finding, or counts those in the same state. Only the leader's headline
+// mentions consumers.
+func consumersHeadline(f finding.Finding, all finding.List, leading bool, state string) string {
+	if !leading {
+		return ""
+	}
+	if n := count(all, f.Code); n > 1 {
+		return fmt.Sprintf("%d consumers are %s", n, state)
+	}
+	return f.About + " is " + state
 }
 
 func count(all finding.List, code finding.Code) (n int) {

@@ -58,6 +58,7 @@ var meanings = map[finding.Code]meaning{ //nolint:gochecknoglobals // constant
 	finding.StreamChanged:       {resolution: ByAcceptedStream},
 	finding.StreamReplicaBehind: {headline: replicaSilent},
 	finding.ConsumerStuck:       {headline: consumersStalled, resolution: ByMovingConsumers},
+	finding.ConsumerLate:        {headline: consumersLate},
 
 	// A relay that logs one of these retries until the fault is over.
 	finding.PostgresUnreachable: {resolution: ByRecovery},

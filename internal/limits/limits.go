@@ -35,6 +35,9 @@ type Set struct {
 	Starved time.Duration
 	// LockedOut is how long PostgreSQL must have refused a consumer's logins before inbox.Serve returns.
 	LockedOut time.Duration
+	// StreamPause is the pause between two inspections of the stream for the metrics and the status page, and
+	// StreamBackoff the pause after one that has failed.
+	StreamPause, StreamBackoff time.Duration
 }
 
 type key struct{}

@@ -60,6 +60,7 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 		report.addPostgres(ctx, s, &pg, nats, o)
 	}
 	report.add(onNATS, nats.Findings()...)
+	report.add(onNATS, s.checkConsumersKnown(ctx, nats)...)
 	if nats.ConnectErr == nil {
 		report.add(onNATS, judgePayload(nats, pg, postgresErr)...)
 	}

@@ -88,6 +88,18 @@ func failureOf(r slog.Record) Failure {
 	return f
 }
 
+// markResolved marks the failures that an overview shows to be over. A mark stays until the failure is logged again,
+// because a later overview can lack the evidence: a relay that has given up the slot has no audit.
+func (f *failures) markResolved(seen overview) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for i, one := range f.all {
+		if seen.resolves(finding.Code(human.ValueOr(one.Code, "")), one.Last) {
+			f.all[i].Resolved = true
+		}
+	}
+}
+
 func (f *failures) list() []Failure {
 	f.mu.Lock()
 	defer f.mu.Unlock()

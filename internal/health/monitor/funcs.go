@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"
@@ -37,7 +38,7 @@ func pageFuncs(f Facts) template.FuncMap {
 			}
 			return human.Lines(fix)
 		},
-		"worst": worst, "stuck": func(c stream.Consumer) bool { return c.Unavailable || c.Still() >= stream.StuckAfter },
+		"worst": worst, "troubled": troubled,
 		"reason": func(err error) string { return human.OneLine(err.Error()) }, "fix": finding.Fix,
 		"took": took, "headers": headers, "body": body,
 		"typed": human.Typed,
@@ -60,6 +61,11 @@ func pageFuncs(f Facts) template.FuncMap {
 
 // worst returns the first consumers, which have waited longest, as many as the page has room for.
 func worst(v *stream.View) []stream.Consumer { return v.Consumers[:min(len(v.Consumers), 20)] }
+
+// troubled reports whether the page highlights a consumer's row.
+func troubled(c stream.Consumer) bool {
+	return c.Unavailable || c.Still() >= stream.StuckAfter || diagnosis.Wait(c) >= diagnosis.LateAfter
+}
 
 // took returns the time from the commit of an event until it was stored, "" if nobody knows it.
 func took(m stream.Message) string {

@@ -65,6 +65,7 @@ func New(f Facts, log *slog.Logger) *Monitor {
 	m := &Monitor{facts: f, plain: log, now: time.Now, Metrics: newMetrics(f.Version), history: &history{}, failures: &failures{}}
 	m.Log = m.failures.watch(log)
 	m.Metrics.ofConsumers(m.consumers)
+	m.Metrics.ofWaits(m.consumers)
 	m.Hosts = func() finding.List { return nil }
 	m.Metrics.ofRedundancy(func() finding.List { return m.Hosts() }, m.recentView)
 	m.Metrics.ofFullness(m.recentView)
@@ -88,7 +89,10 @@ func (m *Monitor) Watch(ctx context.Context, relay watched, open func(context.Co
 	var stopStream func()
 	m.stream, stopStream = newStreamWatch(ctx, open)
 	m.stream.recoveredAt = func() time.Time { return relay.Status().RecoveredAt }
-	stopSamples := every(ctx, sampleEvery, func(now time.Time) { m.history.add(relay.Status(), now) })
+	stopSamples := every(ctx, sampleEvery, func(now time.Time) {
+		m.history.add(relay.Status(), now)
+		m.failures.markResolved(m.overview(now)) // the evidence may be gone by the time that somebody looks
+	})
 	stopSummary := every(ctx, summaryEvery, func(now time.Time) {
 		status := relay.Status()
 		summary.tell(status, now)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/diagnosis"
-	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/pump"
 )
 
@@ -38,13 +37,6 @@ func (m *Monitor) overview(now time.Time) overview {
 		s.Stream = nil
 	}
 	return s
-}
-
-// markResolved marks the failures that the overview shows to be over.
-func (s overview) markResolved(all []Failure) {
-	for i, f := range all {
-		all[i].Resolved = s.resolves(finding.Code(human.ValueOr(f.Code, "")), f.Last)
-	}
 }
 
 // resolves reports whether a logged failure is over, given its code and the time at which it was last logged. The code

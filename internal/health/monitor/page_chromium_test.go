@@ -30,7 +30,7 @@ func TestPageInChromium(t *testing.T) {
 	now := time.Now()
 	all := scenes(now)
 	if shots == "" {
-		all = all[:5] // the others look like these
+		all = all[:6] // the others look like these
 	}
 	for _, s := range all {
 		server := httptest.NewServer(s.page(t, now))
@@ -55,6 +55,9 @@ func TestPageInChromium(t *testing.T) {
 			if got := b.eval("document.querySelector('h1').textContent"); !strings.HasPrefix(strings.Trim(got, `"`), s.says) {
 				t.Errorf("%s: says %s, want %s", name, got, s.says)
 			}
+			if got := b.eval(brokenNames); got != `""` {
+				t.Errorf("%s: these consumers' names take several lines: %s", name, got)
+			}
 			if got := b.eval(lowContrast); got != `""` {
 				t.Errorf("%s: hard to read: %s", name, got)
 			}
@@ -70,6 +73,13 @@ func TestPageInChromium(t *testing.T) {
 		t.Errorf("the browser complains: %s", line)
 	}
 }
+
+// brokenNames lists the consumers whose names are laid out in more than one line.
+const brokenNames = `[...document.querySelectorAll('#consumers td:first-child')].filter((cell) => {
+	const text = document.createRange();
+	text.selectNodeContents(cell);
+	return text.getClientRects().length > 1;
+}).map((cell) => cell.textContent).join()`
 
 // The filter and an open event outlast the refreshes of the page.
 func TestPageKeepsWhatTheReaderDid(t *testing.T) {

@@ -116,6 +116,14 @@ func scenes(now time.Time) []scene {
 			status: leadingStatus, past: busy, stream: goodStream(now), consumers: consumersAt(now, 12*time.Minute), payloads: true,
 		},
 		{
+			name: "late", level: finding.Warn, says: "Delivering, but consumer overview_payments is late.",
+			also:   []string{"has waited 14 m for consumer overview_payments, which is 12 045 messages behind"},
+			status: leadingStatus, past: busy, stream: goodStream(now),
+			consumers: append(consumersAt(now, 0)[1:], stream.Consumer{
+				Name: "overview_payments", Behind: 12_045, Since: now.Add(-14 * time.Minute), LastAck: now, Asked: true, At: now,
+			}),
+		},
+		{
 			name: "standby", level: finding.OK, says: "Standing by", also: []string{
 				"Walsender pid 4711 (for relay on 10.0.0.7) holds the slot.",
 				"takes over",

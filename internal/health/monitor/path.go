@@ -38,13 +38,14 @@ const (
 func (v pageView) path(judged verdict, seen overview) []station {
 	s := v.Status
 	stuck := seen.Stalled()
+	consumersLevel := max(stuck.Worst(), seen.Late().Worst())
 	rate := v.Figures[0]
 	p := []station{
 		atTable:     {Kind: "table", Name: v.Table, Figure: human.Unknown, Unit: "oldest pending"},
 		atSlot:      {Kind: "slot", Name: v.Slot, Figure: human.Unknown, Unit: "WAL retained", Level: v.Danger.Level},
 		atRelay:     {Kind: "relay", Name: string(s.State), Figure: rate.Now, Unit: rate.Suffix, Level: judged.Level},
 		atStream:    {Kind: "stream", Name: v.Stream, Figure: human.Unknown, Unit: "messages", Level: streamLevel(seen)},
-		atConsumers: {Kind: "consumers", Name: "unknown", Figure: human.Unknown, Level: stuck.Worst(), Cut: len(stuck) > 0},
+		atConsumers: {Kind: "consumers", Name: "unknown", Figure: human.Unknown, Level: consumersLevel, Cut: len(stuck) > 0},
 	}
 	if lag, known := shownLag(s, v.Now); known {
 		p[atTable].showLag(lag)

@@ -129,3 +129,34 @@ func TestPageCompletesItsCommands(t *testing.T) {
 		t.Error(page)
 	}
 }
+
+// A relay that has given up the slot has no audit, so it no longer has the evidence that has resolved a failure.
+func TestResolvedFailureStaysResolvedUntilItRecurs(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var audit atomic.Pointer[diagnosis.Summary]
+		m := New(Facts{}, slog.New(slog.DiscardHandler))
+		m.Audit = audit.Load
+		defer m.Watch(t.Context(), &told{status: leadingStatus(time.Now()), turned: time.Now()}, nil)()
+		logMissing := func() { m.Log.Error("events are missing", "code", finding.EventsMissing, "fix", "relay repair") }
+		expect := func(when string, want bool) {
+			t.Helper()
+			onPage := strings.Contains(ask(t, m.Handler(), "/").Body.String(), ">resolved<")
+			inStatus := m.self(time.Now()).LastError.Resolved
+			if onPage != want || inStatus != want {
+				t.Errorf("%s: resolved on the page: %t, in /status: %t", when, onPage, inStatus)
+			}
+		}
+		logMissing()
+		expect("before the repair", false)
+
+		// Nobody looks at the relay between the repair and the outage.
+		audit.Store(&diagnosis.Summary{ComparedAt: time.Now().Add(time.Millisecond)})
+		<-time.After(2 * sampleEvery)
+		audit.Store(nil)
+		expect("in an outage after the repair", true)
+
+		logMissing()
+		expect("after the next loss", false)
+	})
+}

@@ -51,8 +51,8 @@ type Holder struct {
 func (m *Monitor) self(now time.Time) Self {
 	seen := m.overview(now)
 	looks := m.history.looks()
+	m.failures.markResolved(seen)
 	failures := m.failures.list()
-	seen.markResolved(failures)
 	s := seen.status
 	r := Self{
 		State: string(s.State), Since: s.Since, Ready: true, Events: s.Events, Bytes: s.Bytes,

@@ -1,10 +1,12 @@
 package monitor
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
 
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/stream"
 )
 
@@ -72,7 +74,7 @@ func (w *streamWatch) wanted(newest int) {
 		w.err = nil
 		w.answeredAt = time.Time{}
 	}
-	backingOff := w.err != nil && time.Since(w.answeredAt) < streamAgain
+	backingOff := w.err != nil && time.Since(w.answeredAt) < cmp.Or(limits.Of(w.ctx).StreamBackoff, streamAgain)
 	if !backingOff {
 		w.looking = true
 		w.dialledAt = time.Now()
@@ -122,7 +124,7 @@ func (w *streamWatch) look() {
 			return
 		}
 		select {
-		case <-time.After(streamEvery):
+		case <-time.After(cmp.Or(limits.Of(w.ctx).StreamPause, streamEvery)):
 		case <-w.ctx.Done():
 		}
 	}

@@ -60,13 +60,13 @@ const aboutView = "stream_view"
 // servers, the danger to the slot, and a failure of the page's own connection to NATS.
 func (p *page) view(now time.Time) pageView {
 	seen := p.overview(now)
+	p.failures.markResolved(seen)
 	s := seen.status
 	v := pageView{
 		Facts: p.facts, Now: now, Status: s, Audit: seen.Audit, Rates: seen.rates, Danger: seen.danger, Failures: p.failures.list(),
 		Live: seen.Stream, LiveAt: seen.streamAt,
 		Style: template.CSS(p.style), Script: template.JS(p.script), samples: p.history.all(),
 	}
-	seen.markResolved(v.Failures)
 	v.Figures = figuresOf(s, v.samples, now)
 	v.addFaults(seen)
 	if s.WaitingFor != "" && !diagnosis.Stops(v.Trouble) {

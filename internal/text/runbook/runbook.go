@@ -78,11 +78,11 @@ func anchors(text string) (all []string) {
 
 // find returns the topic with a name: a code, an alert or a section. It ignores case, punctuation and the alerts'
 // prefix Relay, so "Slot danger", slot-danger and RelaySlotDanger all find slot_danger. So does a link to that section,
-// as the log and the alerts have it, because only the part after a # counts.
+// as the log and the alerts have it, because only the part after a # counts. A singular also finds its plural.
 func find(name string) (topic, bool) {
 	name = name[strings.LastIndex(name, "#")+1:]
 	key := func(name string) string { return notInKeys.ReplaceAllString(strings.ToLower(name), "") }
-	for _, want := range []string{key(name), strings.TrimPrefix(key(name), "relay")} {
+	for _, want := range []string{key(name), strings.TrimPrefix(key(name), "relay"), key(name) + "s"} {
 		for _, t := range topics() {
 			if key(t.name) == want {
 				return t, true
