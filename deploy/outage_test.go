@@ -25,7 +25,7 @@ func relays(job string, first int, faults map[string]string) (series []string) {
 		"relay_leader": "0x40", "relay_ready": "1x40", "relay_lag_seconds": nans, "relay_events_published_total": "0x40",
 		"relay_slot_safe_bytes": safeBytes, "relay_slot_retained_bytes": "0x40", "relay_second_primary": "0x40",
 		"relay_order_broken_total": "0x40", "relay_stream_regressions_total": "0x40",
-		"relay_missing_events": nans, "relay_audit_stale": nans,
+		"relay_missing_events": nans, "relay_audit_stale": nans, "relay_consumer_wait_seconds": "0x40",
 	}
 	leader := maps.Clone(standby)
 	maps.Copy(leader, map[string]string{

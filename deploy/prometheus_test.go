@@ -51,11 +51,22 @@ func evaluateFrom(t *testing.T, alert string, series []string, first, last int) 
 	t.Helper()
 	all := load(t, rulesFile, inboxRulesFile)
 	rule := all[slices.IndexFunc(all, func(r rulefmt.Rule) bool { return r.Alert == alert })]
-	fired, since := map[int]string{}, map[string]int{}
 	ask := prometheus(t, series)
+	fired := map[int]string{}
+	for minute, samples := range firing(t, rule, ask, first, last) {
+		for _, sample := range samples {
+			fired[minute] += expand(t, rule, sample, atMinute(minute), ask)
+		}
+	}
+	return fired
+}
+
+// firing evaluates a rule once a minute, and returns its alerts by the minutes at which they fire.
+func firing(t *testing.T, rule rulefmt.Rule, ask template.QueryFunc, first, last int) map[int]promql.Vector {
+	t.Helper()
+	fired, since := map[int]promql.Vector{}, map[string]int{}
 	for minute := first; minute <= last; minute++ {
-		at := start().Add(time.Duration(minute) * time.Minute)
-		result, err := ask(t.Context(), rule.Expr, at)
+		result, err := ask(t.Context(), rule.Expr, atMinute(minute))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -67,13 +78,15 @@ func evaluateFrom(t *testing.T, alert string, series []string, first, last int) 
 				now[key] = began
 			}
 			if time.Duration(minute-now[key])*time.Minute >= time.Duration(rule.For) {
-				fired[minute] += expand(t, rule, sample, at, ask)
+				fired[minute] = append(fired[minute], sample)
 			}
 		}
 		since = now
 	}
 	return fired
 }
+
+func atMinute(minute int) time.Time { return start().Add(time.Duration(minute) * time.Minute) }
 
 // expand writes an alert's texts as Prometheus does.
 func expand(t *testing.T, rule rulefmt.Rule, sample promql.Sample, at time.Time, ask template.QueryFunc) string {

@@ -44,6 +44,7 @@ func pod(exitCode, restarts, ready string) []string {
 
 func alertTests() []alertTest {
 	nans := strings.Repeat(" NaN", 120)
+	const wait = `relay_consumer_wait_seconds{job="relay", instance="a", consumer="shipping"}`
 	return []alertTest{
 		{"RelayNoLeader", "a standby takes over at once", []string{"relay_leader" + one + " 1x20 0x100", "relay_leader" + two + " 0x20 1x100"}, 5, 0, 0},
 		{"RelayNoLeader", "nobody leads", []string{"relay_leader" + one + " 1x20 0x40 1x60", "relay_leader" + two + " 0x120"}, 10, 13, 40},
@@ -70,6 +71,15 @@ func alertTests() []alertTest {
 		{"RelayConsumerStuck", "a handler that takes some minutes", []string{"relay_consumer_still_seconds" + one + " 0+30x7 0x113"}, 20, 0, 0},
 		{"RelayConsumerStuck", "a new consumer of an old stream", []string{"relay_consumer_still_seconds" + one + " 0x19 86400 0x100"}, 20, 0, 0},
 		{"RelayConsumerStuck", "a consumer without a process", []string{"relay_consumer_still_seconds" + one + " 0x20 0+30x60 0x40", "relay_consumer_still_seconds" + two + nans}, 14, 16, 45},
+		{"RelayConsumerLate", "one event hangs", []string{wait + " 0x20 0+30x60 0x40"}, 21, 22, 42},
+		{"RelayConsumerLate", "a stale ack floor until the first ack", []string{wait + " 0x19 86400 0x100"}, 20, 0, 0},
+		{"RelayConsumerLate", "a backlog that takes nine minutes", []string{wait + " 0+30x18 0x100"}, 20, 0, 0},
+		{"RelayConsumerLate", "one list in eight succeeds", []string{wait + strings.Repeat(" 3600 stale _x6", 8) + " 0x60"}, 0, 1, 35},
+		{"RelayConsumerLate", "an unknown consumer hides no other", []string{wait + " 0+30x60 0x40", "relay_consumer_wait_seconds" + one + nans}, 11, 12, 32},
+		{"RelayConsumersUnknown", "the list is refused", []string{"relay_leader" + one + " 1x160", "relay_consumer_wait_seconds" + one + nans + " stale"}, 9, 10, 61},
+		{"RelayConsumersUnknown", "a consumer's servers are down", []string{"relay_leader" + one + " 1x160", wait + nans + " 0x40"}, 9, 10, 61},
+		{"RelayConsumersUnknown", "an election", []string{"relay_leader" + one + " 1x120", wait + " 0x20 NaN NaN NaN 0x100"}, 11, 0, 0},
+		{"RelayConsumersUnknown", "only a standby cannot tell", []string{"relay_leader" + two + " 0x120", "relay_consumer_wait_seconds" + two + nans}, 30, 0, 0},
 		{"RelayConsumerExpired", "none", []string{"relay_consumer_expired_messages" + one + " 0x120"}, 20, 0, 0},
 		{"RelayConsumerExpired", "a stopped consumer", []string{"relay_consumer_expired_messages" + one + " 0x20 100x60 0x40", "relay_consumer_expired_messages" + two + nans}, 9, 15, 45},
 		{"RelayInterrupted", "once", []string{`relay_publish_failures_total{job="relay", code="timeout"} 0x20 1x100`}, 12, 0, 0},
@@ -129,6 +139,8 @@ func alertTests() []alertTest {
 		{"RelayUnfit", "a first deployment waits for its setup", pod("5x120", "1+1x3 4x116", "0x3 1x116"), 9, 0, 0},
 		{"RelayUnfit", "killed", pod("137x120", "1+1x120", "0x120"), 9, 0, 0},
 		{"InboxDeadLetters", "until a retry", []string{`inbox_dead_letters{job="shop", consumer="shipping"} 0x20 2x60 0x40`}, 14, 17, 45},
+		{"InboxHeldEvents", "the service is stopped", []string{`inbox_held_overdue_seconds{job="shop", consumer="shipping"} 0x20 0+30x60 0x40`}, 21, 22, 42},
+		{"InboxHeldEvents", "an exporter without that gauge", []string{`inbox_held_events{job="shop", consumer="shipping"} 3x120`}, 30, 0, 0},
 		{"InboxExpiredMessages", "until the rows are deleted", []string{`inbox_expired_spans{job="shop", consumer="shipping"} 0x20 1x60 0x40`}, 9, 12, 45},
 	}
 }

@@ -88,11 +88,11 @@ func tilesAt(t *testing.T, series []string, minute int) map[string]colours {
 func TestTiles(t *testing.T) {
 	t.Parallel()
 	const (
-		leaders, notReady, lag, rate = "Leaders", "Not ready", "Lag now", "Rate"
+		leaders, notReady, lag, wait = "Leaders", "Not ready", "Lag now", "Consumers' wait"
 		room, promises               = "Room of the slot", "Promises broken in 24 h"
 	)
-	healthy := colours{leaders: "green", notReady: "green", lag: "green", rate: "text", room: "green", promises: "green"}
-	gone := colours{leaders: "red", notReady: "gray", lag: "gray", rate: "gray", room: "gray", promises: "gray"}
+	healthy := colours{leaders: "green", notReady: "green", lag: "green", wait: "green", room: "green", promises: "green"}
+	gone := colours{leaders: "red", notReady: "gray", lag: "gray", wait: "gray", room: "gray", promises: "gray"}
 	nans := strings.Repeat("NaN ", 2*scraped+1)
 	type faults = map[string]string
 	for _, test := range []struct {
@@ -108,12 +108,14 @@ func TestTiles(t *testing.T) {
 			scraped, healthy.but(colours{leaders: "red", lag: "gray", promises: "gray"}),
 		},
 		{"stalled", faults{"relay_ready": "0x40", "relay_lag_seconds": "0+30x40"}, scraped, healthy.but(colours{notReady: "red", lag: "red"})},
+		{"a late consumer", faults{"relay_consumer_wait_seconds": "0+30x40"}, scraped, healthy.but(colours{wait: "red"})},
+		{"unknown consumers", faults{"relay_consumer_wait_seconds": nans}, scraped, healthy.but(colours{wait: "gray"})},
 		{"little room", faults{"relay_slot_safe_bytes": "1000x40"}, scraped, healthy.but(colours{room: "red"})},
 		{"missing events", faults{"relay_missing_events": "3x40"}, scraped, healthy.but(colours{promises: "red"})},
 		{"a stale audit", faults{"relay_audit_stale": "1x40"}, scraped, healthy.but(colours{promises: "gray"})},
 		{"missing events and a stale audit", faults{"relay_missing_events": "3x40", "relay_audit_stale": "1x40"}, scraped, healthy.but(colours{promises: "red"})},
 		{"out of order", faults{"relay_order_broken_total": "0x20 1x19"}, scraped, healthy.but(colours{promises: "red"})},
-		{"the relays have just vanished", nil, scraped + 1, gone.but(colours{rate: "text"})},
+		{"the relays have just vanished", nil, scraped + 1, gone},
 		{"they vanished two hours ago", nil, 2 * hour, gone},
 		{"they vanished almost a week ago", nil, 7 * day, gone},
 		{"they vanished after the broker lost events", faults{"relay_stream_regressions_total": "0x20 1x19"}, 2 * hour, gone.but(colours{promises: "red"})},

@@ -1,4 +1,5 @@
-# For services that consume with package inbox and export the metrics of examples/integrations/metrics.go.
+# For services that consume with package inbox. The gauges come from the query in inbox.queries.yml, or from
+# examples/integrations/metrics.go. Without them these rules are silent; docs/operating-consumers.md has a rule for that.
 groups:
   - name: inbox
     rules:
@@ -21,3 +22,13 @@ groups:
           summary: "Messages left the stream before consumer {{ $labels.consumer }} had them"
           description: "The table inbox_expired has their sequences. Send the events again, then delete its rows."
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-expired
+      - alert: InboxHeldEvents
+        # Held events are acked, so relay's gauges do not show them. Their number is no fault: a busy service may always have some.
+        expr: max by (job, consumer) (inbox_held_overdue_seconds) > 600
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A held event of consumer {{ $labels.consumer }} has been due for {{ $value | humanizeDuration }}"
+          description: "Its service is stopped, its handler hangs, or it waits behind an event that keeps failing or is a dead letter."
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#held-events

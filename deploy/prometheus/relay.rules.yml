@@ -126,6 +126,38 @@ groups:
           description: From the fifth minute on, relay status and GET /readyz on any relay name the consumer and say whether a process asks for its messages.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-stuck
 
+      - alert: RelayConsumerLate
+        # One event that hangs among others, or a consumer that falls behind. To exempt a consumer, silence its label.
+        # The last value counts for two minutes while the wait is unknown. Otherwise a relay that can list the consumers only
+        # now and then would raise neither this alert nor the next.
+        expr: |
+          max by (job, consumer) (
+            max_over_time(relay_consumer_wait_seconds[2m]) > 600
+            unless relay_consumer_wait_seconds <= 600
+          )
+        # Until a consumer's next ack, its ack floor can be too low, and its wait too long.
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: An event has waited {{ $value | humanizeDuration }} for consumer {{ $labels.consumer }} ({{ $labels.job }})
+          description: relay status names its aggregate. A handler fails or hangs, the service is stopped or too slow, or it replays the stream.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-late
+
+      - alert: RelayConsumersUnknown
+        # Only NaN differs from itself.
+        expr: |
+          group by (job) (
+            relay_consumer_wait_seconds != relay_consumer_wait_seconds
+            and on (job, instance) relay_leader == 1
+          )
+        # The loss of one NATS server hides the consumers for up to a minute.
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The leader cannot see all consumers ({{ $labels.job }})
+          description: A consumer that is stuck or late would raise no alert. relay status and relay doctor say why.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumers-unknown
+
       - alert: RelayConsumerExpired
         # JetStream forgets this when the consumer is next served; inbox.rules.yml alerts on the consumer's own record.
         expr: max by (job) (relay_consumer_expired_messages) > 0

@@ -93,6 +93,29 @@ func TestConsumer(t *testing.T) {
 			fmt.Errorf("%v", got)
 	})
 
+	t.Run("an overdue held event", func(t *testing.T) {
+		// The service's own Name would have the event handled.
+		other := prometheus.NewRegistry()
+		Metrics(other, db, "stopped")
+		overdue := func() float64 {
+			families, err := other.Gather()
+			check(t, err)
+			for _, family := range families {
+				if family.GetName() == "inbox_held_overdue_seconds" {
+					return family.Metric[0].GetGauge().GetValue()
+				}
+			}
+			return -1
+		}
+		before := overdue()
+		_, err := db.Exec(t.Context(), `INSERT INTO inbox_held (consumer, aggregate_id, event_id, stream, stream_sequence, subject, headers, payload, due_at)
+			VALUES ('stopped', '1', '1', 'OUTBOX', 1, 'outbox.order', '{}', '', now() - interval '1 hour')`)
+		check(t, err)
+		if after := overdue(); before != 0 || after < 3600 {
+			t.Errorf("overdue by %v s without the event, and by %v s with it", before, after)
+		}
+	})
+
 	t.Run("one trace", func(t *testing.T) {
 		got := map[codes.Code]bool{}
 		for _, span := range spans.Ended()[1:] {

@@ -22,19 +22,26 @@ func Metrics(registry prometheus.Registerer, db *pgxpool.Pool, consumer string) 
 		attempts.WithLabelValues(string(outcome)) // increase() misses the first step of a series that does not start at 0
 	}
 	// Read from the tables, so that they survive restarts and fall when the rows go.
-	rows := func(name, table string) prometheus.Collector {
+	gauge := func(name, help, value, table string) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: name, Help: "Rows in " + table + "; NaN if the query fails.", ConstLabels: labels,
+			Name: name, Help: help + "; NaN if the query fails.", ConstLabels: labels,
 		}, func() (n float64) {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 			defer cancel()
-			if db.QueryRow(ctx, `SELECT count(*) FROM `+table+` WHERE consumer = $1`, consumer).Scan(&n) != nil {
+			if db.QueryRow(ctx, `SELECT `+value+` FROM `+table+` WHERE consumer = $1`, consumer).Scan(&n) != nil {
 				return math.NaN()
 			}
 			return n
 		})
 	}
-	registry.MustRegister(attempts, rows("inbox_dead_letters", inbox.DeadTable), rows("inbox_held_events", inbox.HeldTable),
-		rows("inbox_expired_spans", inbox.ExpiredTable))
+	rows := func(name, table string) prometheus.Collector { return gauge(name, "Rows in "+table, "count(*)", table) }
+	registry.MustRegister(
+		attempts,
+		rows("inbox_dead_letters", inbox.DeadTable),
+		rows("inbox_expired_spans", inbox.ExpiredTable),
+		rows("inbox_held_events", inbox.HeldTable),
+		gauge("inbox_held_overdue_seconds", "How long the most overdue row of inbox_held has been due",
+			"greatest(extract(epoch FROM now() - min(due_at)), 0)::float8", inbox.HeldTable),
+	)
 	return func(_ inbox.Message, outcome inbox.Outcome) { attempts.WithLabelValues(string(outcome)).Inc() }
 }

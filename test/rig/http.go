@@ -38,3 +38,15 @@ func Metrics(body string) map[string]float64 {
 	}
 	return metrics
 }
+
+// Series parses the body of /metrics. A key is a metric's name with its labels, as the body has them.
+func Series(body string) map[string]float64 {
+	series := map[string]float64{}
+	for line := range strings.SplitSeq(body, "\n") {
+		space := strings.LastIndexByte(line, ' ')
+		if value, err := strconv.ParseFloat(line[space+1:], 64); err == nil && space > 0 && line[0] != '#' {
+			series[line[:space]] = value
+		}
+	}
+	return series
+}

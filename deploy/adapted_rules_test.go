@@ -1,0 +1,55 @@
+package deploy
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"testing"
+)
+
+// The manual has rules for a team to adapt. Each is quiet while its series exists, and fires once that is gone.
+func TestRulesToAdapt(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../docs/operating-consumers.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	blocks := regexp.MustCompile("(?s)### Two rules to adapt.*?```yaml\n(.*?)```.*?```\n(.*?)```").FindSubmatch(page)
+	if blocks == nil {
+		t.Fatal("the page has no rules")
+	}
+	file := filepath.Join(t.TempDir(), "rules.yml")
+	if err := os.WriteFile(file, blocks[1], 0o600); err != nil {
+		t.Fatal(err)
+	}
+	rules := load(t, file)
+	ofPartitions := rules[1]
+	ofPartitions.Expr = string(blocks[2])
+	rules = append(rules, ofPartitions)
+
+	const stays, vanishes = " 0x80", " 0x40 stale" // at minute 20.5
+	wait := func(instance, consumer string) string {
+		return fmt.Sprintf(`relay_consumer_wait_seconds{job="relay", instance=%q, consumer=%q}`, instance, consumer)
+	}
+	series := []string{
+		`inbox_held_overdue_seconds{consumer="billing"}` + stays,
+		`inbox_held_overdue_seconds{consumer="shipping"}` + vanishes,
+	}
+	for _, instance := range []string{"a", "b"} {
+		for _, consumer := range []string{"billing", "shipping-0", "shipping-1", "shipping-2"} {
+			series = append(series, wait(instance, consumer)+stays)
+		}
+		series = append(series, wait(instance, "shipping")+vanishes, wait(instance, "shipping-3")+vanishes)
+	}
+	for i, want := range []int{26, 31, 31} {
+		var fired []int
+		for minute := range firing(t, rules[i], prometheus(t, series), 0, 40) {
+			fired = append(fired, minute)
+		}
+		if len(fired) == 0 || slices.Min(fired) != want {
+			t.Errorf("%s fires at the minutes %v, want %d as the first", rules[i].Expr, fired, want)
+		}
+	}
+}
