@@ -59,7 +59,7 @@ func replicaMain(args []string, stderr io.Writer) int {
 func (r replica) serve(ctx context.Context) error {
 	s := inbox.Service{
 		Name: r.Name, DatabaseURL: r.databaseURL, NATSURL: r.natsURL, Stream: streamName,
-		Config: r.config(), ConfigurePool: r.nameSessions, ConfigureConsumer: r.configureConsumer,
+		Subjects: r.subjects(), Config: r.config(), ConfigurePool: r.nameSessions, ConfigureConsumer: r.configureConsumer,
 	}
 	if r.Partitions {
 		s.Subjects = []string{partitionedSubject}
@@ -118,6 +118,7 @@ func (r replica) addConsumers(ctx context.Context, js jetstream.JetStream, cfg *
 		cfg.Stream = stream
 	}
 	consumer := inbox.ConsumerConfig(r.Name)
+	consumer.FilterSubjects = r.subjects()
 	r.configureConsumer(&consumer)
 	if r.Partitions {
 		cfg.Partitions, err = inbox.CreatePartitions(ctx, stream, consumer, partitionedSubject)
@@ -133,6 +134,10 @@ func (r replica) config() inbox.Config {
 		Hold: r.Hold, Batch: r.Batch, Concurrency: r.Concurrency, Log: r.log,
 		Timeout: r.Timeout, StopTimeout: r.StopTimeout, EvictAfter: r.EvictAfter, MaxPause: 5 * time.Second,
 	}
+	if r.SpedUp {
+		cfg.FirstPause = inbox.DefaultFirstPause / speedUp
+		cfg.MaxPause = inbox.DefaultMaxPause / speedUp
+	}
 	if r.HandleBatch {
 		cfg.HandleBatch = r.handle
 		return cfg
@@ -145,9 +150,17 @@ func (r replica) config() inbox.Config {
 
 func (r replica) configureConsumer(consumer *jetstream.ConsumerConfig) {
 	consumer.AckWait = r.AckWait
-	for _, topic := range r.Topics {
-		consumer.FilterSubjects = append(consumer.FilterSubjects, "outbox.*."+topic)
+	if r.WithoutHistory {
+		consumer.DeliverPolicy = jetstream.DeliverNewPolicy
 	}
+}
+
+// subjects returns the service's filter, which is empty if it takes all topics.
+func (r replica) subjects() (all []string) {
+	for _, topic := range r.Topics {
+		all = append(all, "outbox.*."+topic)
+	}
+	return all
 }
 
 // nameSessions lets the faults find the sessions of a service, and the judge the process that has written a row.

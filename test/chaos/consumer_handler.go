@@ -38,6 +38,9 @@ func (r replica) handle(ctx context.Context, tx pgx.Tx, batch []inbox.Message) e
 func (r replica) takeEffect(ctx context.Context, tx pgx.Tx, batch []inbox.Message) error {
 	var ids []string
 	for _, m := range batch {
+		if err := r.misbehave(ctx, tx, m); err != nil {
+			return err
+		}
 		ids = append(ids, m.ID)
 	}
 	var poisoned bool

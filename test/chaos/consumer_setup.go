@@ -43,6 +43,10 @@ type serviceKind struct {
 
 	Routine bool     // it runs inbox.DDL and then inbox.Run on its own connections, and its handler never fails
 	Topics  []string // of its filter; none: all
+
+	SpedUp         bool // its pauses are the defaults, divided by speedUp
+	WithoutHistory bool
+	Fault          handlerFault
 }
 
 // The parts of a round draw from separate sequences of the seed, so that the timing of one does not change another.

@@ -58,6 +58,9 @@ func wreakConsumers(ctx context.Context, opts options, out io.Writer) (err error
 	}
 	m := &market{log: log, diary: slog.New(slog.NewTextHandler(log, nil))}
 	defer func() { err = m.close(err) }()
+	if opts.lasting != "" {
+		return m.recordLasting(ctx, opts, out)
+	}
 	if opts.routine {
 		m.maxAge = routineMaxAge
 		if err := m.open(ctx, routineSetup()); err != nil {
@@ -129,9 +132,9 @@ func (m *market) open(ctx context.Context, setup marketSetup) (err error) {
 	return nil
 }
 
-// startRelay creates the outbox, the stream and the slot, and starts their relay.
-func (m *market) startRelay(ctx context.Context) (err error) {
-	createStream := []string{"stream", "create"}
+// createOutbox creates the outbox, the stream and the slot.
+func (m *market) createOutbox(ctx context.Context) error {
+	createStream := []string{"stream", "create", fmt.Sprint("--replicas=", max(1, len(m.broker.nodes)))}
 	if m.maxAge > 0 {
 		createStream = append(createStream, "--max-age="+m.maxAge.String(), "--duplicate-window="+m.maxAge.String())
 	}
@@ -140,6 +143,14 @@ func (m *market) startRelay(ctx context.Context) (err error) {
 		if err := persist(ctx, create[0]+" create", try); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// startRelay creates the outbox, and starts its relay.
+func (m *market) startRelay(ctx context.Context) (err error) {
+	if err := m.createOutbox(ctx); err != nil {
+		return err
 	}
 	if m.relay, err = m.child(ctx, childKind, m.relayArgs("run", "--listen=")); err != nil {
 		return err

@@ -4,6 +4,7 @@
 //	go run ./test/chaos --seconds 60
 //	go run ./test/chaos --seconds 1200 --rate 2000 --every 5s --spare    a soak test: do relays leak?
 //	go run ./test/chaos --consumers --seconds 30                         faults in consumers; the truth is a table of effects
+//	go run ./test/chaos --consumers --lasting record.json                one fault that stays, recorded for a test of the alerts
 //	go run ./test/chaos --routine --seconds 400 --max-age                no faults: routine work for 400 periods of retention
 //	go run ./test/chaos --logins --seconds 240                           no faults: how often do two relays log in?
 //
@@ -82,6 +83,7 @@ type options struct {
 	streamed bool
 
 	consumers bool
+	lasting   string
 	logins    bool
 	routine   bool
 	maxAge    bool
@@ -106,7 +108,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	cmd := &cli.App{
 		Name: "chaos", HelpName: "go run ./test/chaos",
 		UsageText: "go run ./test/chaos [--seconds N] [--seed S] [--every D] [--rate N] [--cluster] [--foreign] [--single] [--purge] " +
-			"[--shared] [--streamed] [--fence MODE] [--only TEXT] [--spare] [--relay PATH | --mutant NAME | --mutants] [--consumers] " +
+			"[--shared] [--streamed] [--fence MODE] [--only TEXT] [--spare] [--relay PATH | --mutant NAME | --mutants] [--consumers [--lasting FILE]] " +
 			"[--routine [--max-age] [--source FOLDER]] [--logins] [--json]",
 		Usage: "kill, freeze and cut off relays and servers, then check that no event is lost, doubled or out of order",
 		Flags: []cli.Flag{
@@ -167,6 +169,11 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 				Usage: "instead cause faults in services on inbox.Serve and in their servers, and check their effects, dead letters and crashes; " +
 					"the seed also draws the set-up, which may need PgBouncer",
 			},
+			&cli.StringFlag{
+				Name: "lasting", Destination: &opts.lasting,
+				Usage: "with --consumers: leave one drawn fault in place, and record the scrapes and the effects in this `file`, " +
+					"which a test in deploy judges",
+			},
 			&cli.BoolFlag{
 				Name: "routine", Destination: &opts.routine,
 				Usage: "no faults but routine work, a period of retention each second, and at last a lost slot; a false alarm fails the run",
@@ -191,11 +198,13 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 				return errors.Join(errors.New("--relay, --mutant and --mutants exclude each other, and --mutants excludes --only"), errUsage)
 			case !opts.routine && (opts.maxAge || opts.source != ""):
 				return errors.Join(errors.New("--max-age and --source need --routine"), errUsage)
+			case opts.lasting != "" && (!opts.consumers || opts.routine):
+				return errors.Join(errors.New("--lasting needs --consumers, and excludes --routine"), errUsage)
 			case len(opts.faults()) == 0:
 				return errors.Join(fmt.Errorf("--only %q: no fault has this text in its name", opts.only), errUsage)
 			}
 			err := cmp.Or(
-				takesOnly(c, "consumers", "seconds", "seed", "every", "rate", "logs", "routine"),
+				takesOnly(c, "consumers", "seconds", "seed", "every", "rate", "logs", "routine", "lasting"),
 				takesOnly(c, "routine", "seconds", "seed", "every", "rate", "logs", "only", "json", "max-age", "source", "consumers"),
 				takesOnly(c, "logins", "seconds", "relay"),
 				opts.validateMode())

@@ -69,12 +69,18 @@ func (m *member) usage(ctx context.Context) (u usage, err error) {
 }
 
 func (m *member) metrics(ctx context.Context) (map[string]float64, error) {
+	body, err := m.scrape(ctx)
+	return rig.Metrics(body), err
+}
+
+// scrape returns the body of /metrics.
+func (m *member) scrape(ctx context.Context) (string, error) {
 	url, err := m.url()
 	if err != nil {
-		return nil, err
+		return "", err
 	}
 	_, body, err := rig.Call(ctx, sandbox.Stretch(askLimit), http.MethodGet, url+"/metrics", "")
-	return rig.Metrics(body), err
+	return body, err
 }
 
 // took records the relays' usage early in the run, at the peak and late in the run, from samples in the order of time.
