@@ -92,7 +92,8 @@ func (s State) judgeRisks(r *streamReport) {
 		"is kept in memory: a restart of the server loses stored events")
 	r.warn(s.Discard == "old" && s.Limited(), "discard", finding.StreamDiscardOld, r.edit("--discard new"),
 		"drops its oldest messages when it is full, whether consumed or not")
-	r.warn(s.DuplicateWindow < DefaultDuplicateWindow, "duplicate_window", finding.StreamDuplicateWindow, r.edit("--dupe-window 2m"),
+	r.warn(s.DuplicateWindow < DefaultDuplicateWindow, "duplicate_window", finding.StreamDuplicateWindow,
+		r.edit("--dupe-window 2m")+"\nif NATS refuses that, first raise jetstream.limits.duplicate_window on every server",
 		"remembers message ids for "+human.Span(s.DuplicateWindow)+" only")
 	r.warn(s.APILevel >= BatchAPILevel && !s.AllowBatched && !s.Mirror, "batches", finding.StreamNotBatched, r.edit("--allow-fast"),
 		"takes no batches (allow_batched is off): a foreign writer could cost order, not only time")
@@ -179,10 +180,24 @@ func (s State) JudgeLimits() (l finding.List) {
 		}
 		// Without any limit the stream would run into the server's own, of which nothing warns.
 		larger := 2 * min(limit.most, math.MaxInt64/2)
-		l.Add(level, "limits", finding.StreamFull, fmt.Sprintf("nats stream edit %s --max-%s=%d", quote.Shell(s.Name), limit.flag, larger),
+		fix := fmt.Sprintf("nats stream edit %s --max-%s=%d", quote.Shell(s.Name), limit.flag, larger)
+		if limit.flag == "bytes" {
+			fix = s.askForRoom(human.Size(larger)) + "\n" + fix
+		}
+		l.Add(level, "limits", finding.StreamFull, fix,
 			"stream %s is "+text, s.Name, limit.text(int64(min(limit.used, 1<<62))), limit.text(limit.most)+limit.unit)
 	}
 	return l
+}
+
+// askForRoom returns the step before a change of max_bytes to size. A cluster does not refuse the change as a whole: the
+// servers with enough room apply it, and the others cannot open the stream after their next restart.
+func (s State) askForRoom(size string) string {
+	setting := "max_file_store"
+	if s.Storage == "memory" {
+		setting = "max_memory_store"
+	}
+	return "first make sure that " + setting + " on every NATS server has room for " + size + " beside the other streams' limits"
 }
 
 // shortMaxAge is the max_age below which an ordinary outage outlasts the messages.

@@ -78,6 +78,8 @@ func TestStreamRunsOutOfStorage(t *testing.T) {
 	if hint == nil {
 		t.Fatalf("status advises no larger size:\n%s", status)
 	}
+	beforeEdit, _, _ := strings.Cut(status, hint[0])
+	says(t, "the fix before its command", beforeEdit, "max_file_store on every NATS server")
 	larger, err := strconv.ParseInt(hint[1], 10, 64)
 	s.must(err)
 	reconfigure(t, s.World, func(c *jetstream.StreamConfig) { c.MaxBytes = larger })

@@ -231,3 +231,41 @@ func (p *doctorWorld) fill() {
 		p.Fatal(err)
 	}
 }
+
+// relay setup chooses the longest window that the server allows, and only the server's limit can end that warning.
+func TestDoctorNamesTheServersLimitOnTheDuplicateWindow(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	limit := time.Minute
+	broker := startNATS(t, sandbox.NATSConfig{Configure: func(o *server.Options) { o.JetStreamLimits.Duplicates = limit }})
+	role := newRole(t, sandbox.PG(t), "REPLICATION")
+	p := newDoctorWorld(t, sandbox.Database(t), role)
+	p.env = []string{"NATS_URL=" + broker.URL()}
+	p.settle()
+	p.diagnose(doctorCase{want: "stream_duplicate_window"}, wellKnown)
+	shows(t, relay(t, p.environ(p.as(p.role)), "doctor"), "--dupe-window 2m", "raise jetstream.limits.duplicate_window")
+
+	edit := func() error {
+		js := jetStream(t, broker.URL())
+		stream, err := js.Stream(t.Context(), p.stream)
+		if err != nil {
+			t.Fatal(err)
+		}
+		config := stream.CachedInfo().Config
+		config.Duplicates = 2 * time.Minute
+		_, err = js.UpdateStream(t.Context(), config)
+		return err
+	}
+	if edit() == nil {
+		t.Fatal("the server takes a window above its limit")
+	}
+	broker.Stop()
+	limit = 2 * time.Minute
+	if err := broker.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if err := edit(); err != nil {
+		t.Fatal(err)
+	}
+	p.diagnose(doctorCase{}, wellKnown)
+}
