@@ -60,6 +60,9 @@ type State struct {
 	Leader    string    // name of the leading server; empty without a cluster
 	Behind    []Replica `json:"-"`
 
+	// ServerVersion is that of the server that answered, which need not be the connected one. It is empty before 2.11.
+	ServerVersion string `json:"-"`
+
 	Leaf *Leaf `json:"-"` // nil unless a large message needs care
 }
 
@@ -181,6 +184,7 @@ func (i streamInfo) stream() State {
 		Messages: i.State.Messages, Bytes: i.State.Bytes, LastTime: i.State.LastTime,
 	}
 	s.APILevel, _ = strconv.Atoi(c.Metadata["_nats.level"]) // absent before 2.11: level 0
+	s.ServerVersion = c.Metadata["_nats.ver"]
 	if s.Messages > 0 {
 		s.FirstTime = i.State.FirstTime
 	}

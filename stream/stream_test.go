@@ -33,7 +33,7 @@ func TestCreateStream(t *testing.T) {
 	want := State{
 		Name: "OUTBOX", Subjects: []string{"outbox.>"}, Storage: "file", Retention: "limits", Discard: "new", Replicas: 1,
 		DuplicateWindow: 2 * time.Minute, MaxMsgs: -1, MaxBytes: -1, MaxMsgSize: -1, MaxMsgsPerSubject: -1,
-		AllowBatched: true, AllowAtomic: true, AllowDirect: true, APILevel: 5,
+		AllowBatched: true, AllowAtomic: true, AllowDirect: true, APILevel: 5, ServerVersion: server.VERSION,
 	}
 	got := made
 	got.Created = time.Time{}

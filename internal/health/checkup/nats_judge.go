@@ -150,8 +150,11 @@ func (j *natsJudge) replicas() {
 		return
 	}
 	fix := "nats stream edit " + quote.Shell(j.Stream.Name) + " --replicas 3"
-	if j.Stream.Leader == "" { // the server is not part of a cluster
+	switch {
+	case j.Stream.Leader == "": // the server is not part of a cluster
 		fix = "run three servers as a cluster, or let relay run with --confirm-delay 130s"
+	case onOldServers(j.Stream) && canFill(j.Stream): // the new replicas could drift apart
+		fix = "first " + upgradeCluster + "\n" + fix
 	}
 	j.Add(finding.Warn, "replicas", finding.StreamReplicas, fix,
 		"one server holds the only copy, and syncs it to disk every 2 minutes unless it has "+

@@ -43,6 +43,18 @@ func TestDoctorFindings(t *testing.T) {
 		"no system":       {func(e *NATS) { e.Tail = nil }, "?"},
 		"refusing limits": {func(e *NATS) { e.Stream.MaxMsgsPerSubject, e.Stream.DiscardNewPerSubject = 1, true }, "stream_subject_limit"},
 		"bytes":           {func(e *NATS) { e.Stream.MaxBytes, e.Stream.Bytes = 1000, 950 }, "stream_full"},
+
+		// The connected server is new in each of these, as behind a leaf node.
+		"limit on 2.14":     {func(e *NATS) { e.Stream.ServerVersion, e.Stream.MaxBytes = "2.14.11", 1000 }, ""},
+		"limit on 2.12":     {func(e *NATS) { e.Stream.ServerVersion, e.Stream.MaxBytes = "2.12.15", 1000 }, "nats_version"},
+		"limit on 2.10":     {func(e *NATS) { e.Stream.ServerVersion, e.Stream.MaxBytes = "", 1000 }, "nats_version"},
+		"max_msgs on 2.12":  {func(e *NATS) { e.Stream.ServerVersion, e.Stream.MaxMsgs = "2.12.15", 1000 }, "nats_version"},
+		"unlimited on 2.12": {func(e *NATS) { e.Stream.ServerVersion = "2.12.15" }, ""},
+		"one replica on 2.12": {func(e *NATS) {
+			e.Stream.ServerVersion = "2.12.15"
+			e.Stream.MaxBytes = 1000
+			e.Stream.Replicas = 1
+		}, "stream_replicas"},
 	} {
 		e := NATS{
 			Servers: "nats://h:4222", StreamName: "S", Template: "s.{topic}", Inboxes: "_INBOX.>", ServerVersion: "2.15.3", MaxPayload: 1 << 20, Account: &stream.Account{},
@@ -50,6 +62,7 @@ func TestDoctorFindings(t *testing.T) {
 			Stream: &stream.State{
 				Name: "S", Subjects: []string{"s.>"}, Storage: "file", Retention: "limits", Discard: "new", Replicas: 3,
 				DuplicateWindow: stream.DefaultDuplicateWindow, AllowBatched: true, APILevel: stream.BatchAPILevel,
+				ServerVersion: "2.15.3",
 			},
 		}
 		c.sick(&e)
