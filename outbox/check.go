@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// CheckName is the name of the constraint that refuses events which could never be stored.
+// CheckName is the name of the constraint that refuses malformed events and oversized payloads.
 const CheckName = "relay_can_store"
 
 // CheckOptions describe the relay for which a constraint is made.

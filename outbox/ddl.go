@@ -28,7 +28,7 @@ type DDLOptions struct {
 	// partition. [PartitionDDL] makes the partitions. The key is then (id, created_at), and PostgreSQL no longer
 	// refuses an id that is used twice.
 	PartitionByDay bool
-	Check          CheckOptions // of the constraint that refuses events which could never be stored
+	Check          CheckOptions // of the constraint that refuses malformed events and oversized payloads
 	// CheckFunction puts the rules into a [CheckFunction]. An INSERT then costs less, and its error names the rule, but
 	// tools that copy a table without functions fail.
 	CheckFunction bool

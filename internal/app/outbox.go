@@ -27,7 +27,7 @@ func (a *app) outboxCommand() *cli.Command {
 	partition.optional = true
 	message := newSetting("message-bytes", "32MiB",
 		"maximum message `size` in NATS (the smaller of max_payload and the stream's max_msg_size): "+
-			"a CHECK constraint rejects larger events")
+			"a CHECK constraint rejects larger payloads")
 	function := newCheckFunction()
 	ordered := newOrderedIDs()
 	consumers := newSwitch("inbox", "print the consumers' inbox tables instead")

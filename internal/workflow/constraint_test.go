@@ -77,7 +77,7 @@ func TestDoctorTestsTheConstraint(t *testing.T) {
 		for statement := range strings.Lines(found.Fix) {
 			s.Exec(statement)
 		}
-		if after := s.check(step.flags, "table_check"); !strings.HasSuffix(after.Text, "refuses rows that can never be stored") {
+		if after := s.check(step.flags, "table_check"); !strings.HasSuffix(after.Text, "refuses malformed events and oversized payloads") {
 			t.Fatalf("after the fix of %q: %+v", found.Text, after)
 		}
 	}

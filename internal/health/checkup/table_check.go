@@ -72,7 +72,7 @@ func (e Postgres) checkLimit(ctx context.Context, conn *pgx.Conn, limit fit.Limi
 			"%s refuses payloads over %s, although a message may have %s; to admit them in %s:",
 			outbox.CheckName, human.Size(int64(limit)), human.Size(int64(o.MessageBytes)), e.Table.Name)
 	default:
-		l.OK(aboutCheck, "%s refuses rows that can never be stored", outbox.CheckName)
+		l.OK(aboutCheck, "%s refuses malformed events and oversized payloads", outbox.CheckName)
 	}
 	return l
 }
