@@ -125,7 +125,7 @@ const (
 // NATS and the stream.
 const (
 	NATSUnreachable       Code = "nats_unreachable"         // no connection, or the server refuses it
-	NATSVersion           Code = "nats_version"             // relay is not tested with this version
+	NATSVersion           Code = "nats_version"             // the version is not tested, or has a known fault
 	NATSPermission        Code = "nats_permission"          // the user may not use a subject that relay needs
 	NATSCredentialsExpire Code = "nats_credentials_expire"  // the user's credentials end soon
 	JetStreamOff          Code = "jetstream_off"            // the server, the account or the domain has no JetStream
@@ -183,6 +183,15 @@ const (
 	Connection   Code = "connection"    // the connection failed
 	Permission   Code = "permission"    // the user may not publish to the subject
 	Gap          Code = "gap"           // messages of a batch did not reach the stream
+)
+
+// The steps of the production checklist that only relay doctor --production reports.
+const (
+	CommitTimestampsOff Code = "commit_timestamps_off" // a repair cannot send events in exact commit order
+	AutomaticRepairOff  Code = "automatic_repair_off"  // a lost slot stops delivery until somebody repairs it
+	RetentionOff        Code = "retention_off"         // the leader deletes no delivered rows
+	StreamAgeUnlimited  Code = "stream_age_unlimited"  // the stream keeps its messages for ever
+	StreamSizeUnlimited Code = "stream_size_unlimited" // nothing warns before the stream has filled its servers
 )
 
 // Relay itself.

@@ -3,6 +3,7 @@ package slot
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -121,7 +122,7 @@ func (p Provider) known() *provider {
 
 // Set returns what changes a setting of the server: the statement, or the step that the provider wants instead.
 func (p Provider) Set(name, value string) string {
-	restart := name == "wal_level" || name == "max_replication_slots" || name == "max_wal_senders"
+	restart := slices.Contains([]string{"wal_level", "max_replication_slots", "max_wal_senders", "track_commit_timestamp"}, name)
 	known := p.known()
 	if known == nil {
 		line := "ALTER SYSTEM SET " + name + " = " + quote.SQL(value) + ";"

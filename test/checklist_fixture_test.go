@@ -25,6 +25,7 @@ type checklist struct {
 	partitioned bool
 	superuser   bool                     // the reader is one; otherwise an administrator, as on a managed service
 	cluster     bool                     // three NATS servers, to which the sandbox cannot give the page's permissions
+	natsBinary  string                   // the nats-server of the cluster; empty: the embedded one
 	features    []string                 // feature flags of the single NATS server
 	remote      remoteJetStream          // in place of a single server with JetStream
 	oneCluster  bool                     // the consumer's database is on the shop's server, and so shares its restores
@@ -48,7 +49,8 @@ type production struct {
 	app   *pgxpool.Pool // of the role that writes the events
 	owner *pgxpool.Pool // of the role migrator, which owns the database, and runs its migrations and dumps
 
-	broker  *sandbox.NATS // nil with a cluster or a remote JetStream
+	broker  *sandbox.NATS        // nil with a cluster or a remote JetStream
+	cluster *sandbox.NATSCluster // nil without one
 	natsFor func(user string) string
 	js      jetstream.JetStream // of the user admin
 
@@ -60,6 +62,16 @@ type production struct {
 }
 
 func followChecklist(t *testing.T, c checklist) *production {
+	t.Helper()
+	p := prepareByChecklist(t, c)
+	p.startRelays()
+	p.openChecklist("Prepare the consumers")
+	p.openShop()
+	return p
+}
+
+// prepareByChecklist takes steps 1 to 4, and reads the command of step 5. No relay, writer or consumer runs yet.
+func prepareByChecklist(t *testing.T, c checklist) *production {
 	t.Helper()
 	p := &production{guide: &guide{t: t}, choices: c, logPath: filepath.Join(t.TempDir(), "relays.log")}
 	p.page = p.choose(manualPage(t, "production.md"))
@@ -89,10 +101,6 @@ func followChecklist(t *testing.T, c checklist) *production {
 
 	p.openChecklist("Run two relays")
 	p.runLine = p.next("relay run")
-	p.startRelays()
-
-	p.openChecklist("Prepare the consumers")
-	p.openShop()
 	return p
 }
 
@@ -157,6 +165,11 @@ func (p *production) openPool(url string) *pgxpool.Pool {
 func (p *production) configurePostgres() {
 	p.t.Helper()
 	p.execAt(p.pg.URL("postgres"), p.checklistStep("Configure PostgreSQL").sqlBlock()...)
+	p.restartPostgres()
+}
+
+func (p *production) restartPostgres() {
+	p.t.Helper()
 	p.must(p.pg.Stop(p.t.Context(), sandbox.Fast))
 	p.must(p.pg.Start(p.t.Context()))
 }
@@ -171,7 +184,8 @@ func (p *production) useNATS(cluster bool) {
 	p.broker = nil
 	switch {
 	case cluster:
-		url := startCluster(p.t).URL()
+		p.startNATSCluster()
+		url := p.cluster.URL()
 		p.natsFor = func(string) string { return url }
 	case remote.start != nil:
 		p.natsFor = loginAt(remote.start(p.t, sandbox.ChecklistUsers(p.t, p.page)))
@@ -196,6 +210,15 @@ func (p *production) useNATS(cluster bool) {
 		_, err := p.js.AccountInfo(p.t.Context())
 		return err == nil, err
 	})
+}
+
+func (p *production) startNATSCluster() {
+	p.t.Helper()
+	cluster, err := sandbox.StartNATSCluster(p.t.Context(), sandbox.NATSConfig{Binary: p.choices.natsBinary})
+	p.must(err)
+	p.t.Cleanup(func() { _ = cluster.Close() })
+	awaitCluster(p.t, cluster.URL())
+	p.cluster = cluster
 }
 
 func (p *production) setenv(name, value string) {

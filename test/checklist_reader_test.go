@@ -101,11 +101,11 @@ func (g *guide) succeeds(line string) (output string) {
 // doctorCheck is a line of doctor's report.
 type doctorCheck struct{ Status, Code, Text, Fix string }
 
-// complaints returns doctor's checks that are not ok.
-func (g *guide) complaints() (checks []doctorCheck) {
+// complaints returns the checks that are not ok, of a doctor with these flags.
+func (g *guide) complaints(flags ...string) (checks []doctorCheck) {
 	g.t.Helper()
 	var report struct{ Checks []doctorCheck }
-	_, output := g.run("relay doctor --json")
+	_, output := g.run("relay doctor --json " + strings.Join(flags, " "))
 	g.must(json.NewDecoder(strings.NewReader(output)).Decode(&report))
 	if len(report.Checks) == 0 {
 		g.t.Fatal("doctor has checked nothing")

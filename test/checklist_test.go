@@ -1,6 +1,8 @@
 package test
 
 import (
+	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -10,19 +12,30 @@ import (
 
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
 
-// A reader who follows docs/production.md gets no warning from doctor.
+// A reader who follows docs/production.md gets no warning from doctor, with or without --production.
 func TestProductionChecklist(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	for name, choices := range map[string]checklist{"a cluster": {cluster: true}, "a single server": {}} {
+	for name, choices := range map[string]checklist{
+		"a cluster":       {cluster: true},
+		"a single server": {},
+		"partitions":      {partitioned: true},
+		"a superuser":     {superuser: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := followChecklist(t, choices)
 			p.judge(aftermath{})
 			p.openChecklist("Check")
-			p.succeeds(p.next("relay doctor"))
+			report := p.succeeds(p.next("relay doctor --production"))
+			says(t, "doctor", report, " ok: the relay can run\n", "the alerts", "the consumers", "--yield-after")
+			if strings.Contains(report, "no relay has led") {
+				t.Error("doctor has not seen the leader's flags")
+			}
+			p.doctorFinds("")
 			p.succeeds(p.next("relay status") + " --relay=") // as on another host than the leader's
 
 			// Serve only logs it if the page's age does not fit the stream's.
@@ -39,6 +52,32 @@ func TestProductionChecklist(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The third decision. The standby has its settings from startFailoverPair, and the two that follow here.
+func TestProductionChecklistWithAFailoverSlot(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pair := startFailoverPair(t)
+	p := followChecklist(t, checklist{cluster: true, postgres: pair.primary, edit: func(page string) string {
+		note := regexp.MustCompile(`\*\*With a failover slot,\*\* add ` + "`(.*?)`").FindStringSubmatch(page)
+		if note == nil {
+			t.Fatal("the page has no flag for a failover slot")
+		}
+		return strings.Replace(page, "\nrelay setup ", "\nrelay setup "+note[1]+" ", 1)
+	}})
+	const reload = "SELECT pg_reload_conf()"
+	p.execAt(pair.standby.URL("postgres"), "ALTER SYSTEM SET sync_replication_slots = on", reload)
+	p.execAt(pair.primary.URL("postgres"), "ALTER SYSTEM SET synchronized_standby_slots = '"+standbySlot+"'", reload)
+	p.setenv("DATABASE_URL", "postgres://relay:secret@"+pair.primary.Addr()+","+pair.standby.Addr()+"/shop")
+
+	sandbox.WaitFor(t, harness.Limit, "the standby's copy of the slot is no longer temporary", func() (bool, error) {
+		p.exec("SELECT pg_log_standby_snapshot()") // as PostgreSQL does every 15 s, after which the slot can advance
+		got := p.productionFaults()
+		return got == "", fmt.Errorf("doctor finds %s", got)
+	})
+	p.openChecklist("Check")
+	says(t, "doctor", p.succeeds(p.next("relay doctor --production")), "has a synchronized copy", "delivery waits for")
 }
 
 // NATS has a newer format of the subjects of acks, with a domain and an account, which is to become its default.

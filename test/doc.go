@@ -13,7 +13,7 @@
 //	unfit_         unfit rows and changed tables that stop a relay
 //	evidence_      what verify, repair and prune conclude from a given history
 //	gap, maybelost what the commands report when events were or may have been lost
-//	checklist_     the fixture of the production checklist: its reader, roles, shop and judge
+//	checklist_     the fixture of the production checklist: its reader, roles, shop and judge; doctor --production
 //	procedure_     the manual's procedures, on the set-up of the production checklist
 //	several_       docs/several-services.md on its example, with the recipes for replays and late consumers
 //	disaster_      dropped slots and publications, failovers and killed repairs, under load

@@ -104,7 +104,7 @@ spec:
               readOnly: true
             # Comparisons sort here. On an indexed outbox a leader works in slices, which need tens of MB. A comparison of all
             # rows, as in the repair Jobs, needs up to 250 bytes an event, so raise ephemeral-storage above 4 million events:
-            # see the sizing in docs/production.md. The volume has no sizeLimit, since exceeding one would evict the relay.
+            # see docs/sizing.md. The volume has no sizeLimit, since exceeding one would evict the relay.
             - name: tmp
               mountPath: /tmp
       volumes:

@@ -15,14 +15,21 @@ func (a *app) doctorCommand() *cli.Command {
 	retention := newSetting("retention", "",
 		"retention `time` of outbox rows, to check against the stream's duplicate window")
 	function := newCheckFunction()
+	production := newSwitch("production", "also check the set-up against the production checklist, and fail if it lacks an essential step")
+	production.env = nil // a variable in a relay's environment would change the exit code of every script that runs doctor
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput | reportsOutages
 	return a.command("doctor",
 		"check the prerequisites and print a fix for each failure; read-only; exit code 3 when a check fails", groups,
-		[]*setting{retention, function}, func(*common) work {
-			options := checkup.DoctorOptions{Retention: a.reader.duration(retention, time.Nanosecond), CheckFunction: a.reader.flag(function)}
+		[]*setting{production, retention, function}, func(*common) work {
+			options := checkup.DoctorOptions{
+				Retention:     a.reader.duration(retention, time.Nanosecond),
+				CheckFunction: a.reader.flag(function),
+				Production:    a.reader.flag(production),
+			}
 			return func(ctx context.Context, c common) error {
 				options.Leader = c.stored.Leader
-				options.NeverLed = c.stored.Found() && c.stored.LastLeaderServer.Hosts == ""
+				options.HasLed = c.stored.LastLeaderServer.Hosts != ""
+				options.NeverLed = c.stored.Found() && !options.HasLed
 				report, postgresErr := checkup.Examine(ctx, c.Config, options)
 				return a.answer(c.json, report, func(w io.Writer, p human.OutputStyle) error {
 					return checkup.PrintDoctor(w, p, c.Config, report)

@@ -72,7 +72,7 @@ var examples = map[string][]string{ //nolint:gochecknoglobals // constant
 		"# In production, on three NATS servers that keep a week of events:",
 		"relay setup --replicas 3 --max-age 7d --max-bytes 168GB --ordered-ids",
 	},
-	"relay doctor": {"relay doctor"},
+	"relay doctor": {"relay doctor", "# Before you go to production, once a relay leads:", "relay doctor --production"},
 	"relay run": {
 		"relay run",
 		"# In production: recreate a lost slot, and keep delivered rows for 3 days:",

@@ -152,7 +152,7 @@ func (w *retentionWorker) warnIfSlow(ctx context.Context, slack, limit time.Dura
 	switch {
 	case w.partitions.hasOlder(ctx, time.Now().Add(time.Minute-w.age)):
 		// A partition is old enough to be dropped, or about to be. Its rows come due all at once.
-		fix = "a pass must compare a partition whole: index created_at and the id, and see the sizing in docs/production.md"
+		fix = "a pass must compare a partition whole: index created_at and the id, and see docs/sizing.md"
 	case !w.caughtUp.IsZero() && writingTime+slack < limit:
 		after = writingTime + slack
 		reason = "the rows that were written in " + human.Span(writingTime) + " take longer than that to delete"

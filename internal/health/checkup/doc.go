@@ -7,6 +7,9 @@
 // A function named judge... is pure, and so are the methods of postgresJudge and natsJudge. A function named check...
 // takes the first two steps for one topic: it asks a server, and returns findings, or the text for one.
 //
+// doctor --production judges the same facts once more, by the production checklist (production*.go). Those findings
+// take the place of the ordinary ones on the same topic.
+//
 // No step changes anything on a server.
 //
 // status trusts a leader's figures only if slot, pid and session start match PostgreSQL's. Without them it counts up to

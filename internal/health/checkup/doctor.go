@@ -26,7 +26,11 @@ type DoctorReport struct {
 	Verdict string        `json:"verdict"` // ok, or broken if a check failed
 	Checks  []DoctorCheck `json:"checks"`
 
-	fixes human.Fixes // adds the flags to each fix, and makes all relay setup among them the same line
+	NotChecked []string `json:"not_checked,omitempty"` // only with --production: the parts of the checklist that doctor cannot see
+
+	fixes           human.Fixes // adds the flags to each fix, and makes all relay setup among them the same line
+	production      bool        // the checks include those of the production checklist
+	missesChecklist bool        // they do not, and the checklist would add a finding or raise its level
 }
 
 // DoctorCheck is a finding about one of the servers.
@@ -40,7 +44,9 @@ type DoctorOptions struct {
 	Retention     time.Duration // of the outbox's rows; 0: not known
 	CheckFunction bool          // the tables' constraints are to call a function
 	Leader        setup.Leader  // as stored
+	HasLed        bool          // a leader has stored its options, so Leader is known
 	NeverLed      bool          // a set-up is stored, and no relay has led with it
+	Production    bool          // judge by the production checklist, too
 }
 
 // Examine runs relay doctor: it gathers the answers of both servers, and then adds the checks of PostgreSQL and those
@@ -65,6 +71,19 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 		report.add(onNATS, judgePayload(nats, pg, postgresErr)...)
 	}
 	report.add(onNATS, nats.JudgeRetention(o.Retention)...)
+
+	facts := checklistFacts{cfg: s.Slot, stream: nats.Stream}
+	if postgresErr == nil && len(pg.Facts) > 0 { // the server's answers come with a table's, which a standby is not asked for
+		facts.pg = &pg
+	}
+	if o.HasLed {
+		facts.leader = &o.Leader
+	}
+	if o.Production {
+		report.applyChecklist(facts)
+	} else {
+		report.missesChecklist = slices.ContainsFunc(facts.judge(), report.lacks)
+	}
 	return report, postgresErr
 }
 
@@ -84,21 +103,27 @@ func (r *DoctorReport) addPostgres(ctx context.Context, s *inspection, pg *Postg
 	tables := r.checkTables(ctx, s, pg, nats, o)
 	r.add(onPostgres, s.withFailedRepair(tables)...)
 	r.add(onPostgres, s.checkPartitions(ctx, o)...)
-	others := slices.Concat(s.checkExposure(ctx), s.checkState(ctx), s.checkEvidence(ctx), repair, s.checkNextEvent(ctx))
+	others := slices.Concat(
+		s.checkExposure(ctx), s.checkState(ctx), s.checkEvidence(ctx, pg.CommitTimestamps), repair, s.checkNextEvent(ctx))
 	r.add(onPostgres, others...)
 }
 
-// add appends findings about a server to the report, at the level that they have for doctor, and with the flags of this
-// invocation in their fixes. A failure makes the verdict broken.
+// add appends findings about a server to the report.
 func (r *DoctorReport) add(server string, findings ...finding.Finding) {
 	for _, f := range findings {
-		f = diagnosis.Prerequisites.Weigh(f)
-		if f.Level == finding.Fail {
-			r.Verdict = VerdictBroken
-		}
-		f.Fix = r.fixes.Of(f.Fix)
-		r.Checks = append(r.Checks, DoctorCheck{server, f})
+		r.insert(len(r.Checks), DoctorCheck{server, f})
 	}
+}
+
+// insert puts a check into the report at an index, at the level that it has for doctor, and with the flags of this
+// invocation in its fix. A failure makes the verdict broken.
+func (r *DoctorReport) insert(at int, check DoctorCheck) {
+	check.Finding = diagnosis.Prerequisites.Weigh(check.Finding)
+	if check.Level == finding.Fail {
+		r.Verdict = VerdictBroken
+	}
+	check.Fix = r.fixes.Of(check.Fix)
+	r.Checks = slices.Insert(r.Checks, at, check)
 }
 
 // judgePayload compares the payloads in PostgreSQL with the limits of NATS, or says why it cannot.

@@ -25,7 +25,7 @@ func PrintDoctor(w io.Writer, p human.OutputStyle, c servers.Config, r *DoctorRe
 	if len(last) > 0 {
 		text += p.Paint(human.Yellow, "Needs attention:") + "\n\n" + textOfChecks(p, c, last)
 	}
-	_, err := io.WriteString(w, p.Flow(text+doctorSummary(r)+"\n"))
+	_, err := io.WriteString(w, p.Flow(text+doctorSummary(r)+"\n"+doctorClosing(c, r)))
 	return err
 }
 
@@ -106,7 +106,7 @@ func mark(p human.OutputStyle, level finding.Level) string {
 	}
 }
 
-// doctorSummary returns the last line: how many checks have each level, and whether a relay can run.
+// doctorSummary says how many checks have each level, and whether a relay can run.
 func doctorSummary(r *DoctorReport) string {
 	n := map[finding.Level]int{}
 	for _, check := range r.Checks {
@@ -120,9 +120,27 @@ func doctorSummary(r *DoctorReport) string {
 		parts = append(parts, fmt.Sprintf("%d not checked", unknown))
 	}
 	verdict := "the relay can run"
+	command := "relay doctor"
+	if r.production {
+		command += " --production"
+	}
 	if fail := n[finding.Fail]; fail > 0 {
 		parts = append(parts, fmt.Sprintf("%d failed", fail))
-		verdict = "fix what failed, then run relay doctor again"
+		verdict = "fix what failed, then run " + command + " again"
 	}
 	return strings.Join(parts, ", ") + ": " + verdict
+}
+
+// doctorClosing says what the report leaves out: the parts of the production checklist that doctor cannot see, or that
+// --production would find more.
+func doctorClosing(c servers.Config, r *DoctorReport) string {
+	switch {
+	case r.production:
+		return "\nCheck these yourself, as docs/production.md says; doctor has not checked them:\n" +
+			"  - " + strings.Join(r.NotChecked, "\n  - ") + "\n"
+	case r.missesChecklist:
+		return "\nThe production checklist asks for more, which this command shows:\n" +
+			"  " + c.Typed("relay doctor --production") + "\n"
+	}
+	return ""
 }

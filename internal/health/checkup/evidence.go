@@ -18,14 +18,14 @@ import (
 )
 
 // checkEvidence reports how well the tables suit a comparison, by which rule retention deletes, and what the audit has
-// found.
-func (s *inspection) checkEvidence(ctx context.Context) (l finding.List) {
+// found. commitTimestamps is the server's track_commit_timestamp.
+func (s *inspection) checkEvidence(ctx context.Context, commitTimestamps bool) (l finding.List) {
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		tables, _, err := rowset.Readable(ctx, conn, s.Slot, *s.state)
 		if err != nil {
 			return err
 		}
-		l = append(l, checkRepairOrder(ctx, conn, tables)...)
+		l = append(l, judgeRepairOrder(tables, commitTimestamps)...)
 		l = append(l, checkTimeIndex(ctx, conn, tables)...)
 		l = append(l, checkIDDefault(ctx, conn, tables)...)
 		if s.state.Slot == nil {

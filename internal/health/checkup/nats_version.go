@@ -12,6 +12,8 @@ import (
 	"github.com/relay/relay/stream"
 )
 
+const aboutNATSVersion = "nats_version"
+
 const testedVersion = "2.10"
 
 // clusterVersion is the oldest version that keeps the replicas of a full stream alike. Before it, each replica expires
@@ -23,7 +25,7 @@ const upgradeCluster = "upgrade every server of the cluster to nats-server " + c
 // version judges the version of nats-server. It warns of one that relay is not tested with, and otherwise names the
 // features that need a later one. It also warns of what an older cluster does to the stream.
 func (j *natsJudge) version() {
-	const about = "nats_version"
+	const about = aboutNATSVersion
 	if older(j.ServerVersion, testedVersion) {
 		j.Add(finding.Warn, about, finding.NATSVersion, "upgrade nats-server", "nats-server %s is older than %s: relay is not tested with it",
 			j.ServerVersion, testedVersion)

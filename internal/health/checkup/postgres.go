@@ -28,12 +28,14 @@ type Postgres struct {
 	// The answers of examineSQL. Pooled: another server process answers than the connection was told, so there is a
 	// pooler.
 	Pooled                 bool   `json:"pooled"`
-	Superuser              bool   `json:"superuser"`    // of the connection's role
-	Encoding               string `json:"encoding"`     // of the database
-	Senders                int    `json:"senders"`      // walsenders at work, for any purpose
-	Standbys               int    `json:"standbys"`     // physical slots, and walsenders without a slot
-	IdleSlotTimeoutSeconds *int64 `json:"idle_seconds"` // the setting idle_replication_slot_timeout; nil before 18
-	Patroni                bool   `json:"patroni"`      // cluster_name is on the command line, where Patroni puts it
+	Superuser              bool   `json:"superuser"`            // of the connection's role
+	Encoding               string `json:"encoding"`             // of the database
+	Senders                int    `json:"senders"`              // walsenders at work, for any purpose
+	Standbys               int    `json:"standbys"`             // physical slots, and walsenders without a slot
+	IdleSlotTimeoutSeconds *int64 `json:"idle_seconds"`         // the setting idle_replication_slot_timeout; nil before 18
+	Patroni                bool   `json:"patroni"`              // cluster_name is on the command line, where Patroni puts it
+	CommitTimestamps       bool   `json:"commit_timestamps"`    // the setting track_commit_timestamp
+	ProposedRoleExists     bool   `json:"proposed_role_exists"` // the server has the role of proposedRole
 	// OutputPlugins is the setting output_plugin_libraries; nil if the server lacks it, or the role may not read it.
 	OutputPlugins *string `json:"output_plugins"`
 
@@ -93,6 +95,8 @@ SELECT jsonb_build_object(
 		FROM pg_settings WHERE name = 'idle_replication_slot_timeout'),
 	'output_plugins', (SELECT setting FROM pg_settings WHERE name = 'output_plugin_libraries'),
 	'patroni', (SELECT source = 'command line' FROM pg_settings WHERE name = 'cluster_name'),
+	'commit_timestamps', current_setting('track_commit_timestamp')::bool,
+	'proposed_role_exists', EXISTS (SELECT FROM pg_roles WHERE rolname = $5::name),
 	'check', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
 		WHERE k.contype = 'c' AND k.conname = '` + outbox.CheckName + `'),
 	'check_outdated', (SELECT coalesce(bool_or(` + fit.OutdatedSQL + `), false)
@@ -163,7 +167,7 @@ func (e *Postgres) askTables(ctx context.Context, conn *pgx.Conn, cfg slot.Confi
 func (e *Postgres) ask(ctx context.Context, conn *pgx.Conn, cfg slot.Config) error {
 	var doc []byte
 	err := conn.QueryRow(ctx, examineSQL, pgx.QueryExecModeExec, cfg.Table.Schema, cfg.Table.Name,
-		int64(conn.PgConn().PID()), cfg.Layout.Column(outbox.ColumnID)).Scan(&doc)
+		int64(conn.PgConn().PID()), cfg.Layout.Column(outbox.ColumnID), proposedRole(cfg, e.Role)).Scan(&doc)
 	if err != nil {
 		return fmt.Errorf("examine the server: %w", err)
 	}

@@ -203,13 +203,20 @@ func firstWALLimit(s *slot.Slot) string {
 	return sqlfix.HigherWALLimit(s.RetainedBytes, nil)
 }
 
+// unlimitedWAL returns the warning for a server without max_slot_wal_keep_size.
+func (e Postgres) unlimitedWAL() finding.Finding {
+	return finding.Finding{
+		About: "wal_keep", Level: finding.Warn, Code: finding.WALKeepUnlimited,
+		Text: "max_slot_wal_keep_size has no limit: while no relay reads, WAL fills the disk, and then PostgreSQL stops. " +
+			"With a limit the slot is lost instead: choose what the disk can spare",
+		Fix: e.Provider.Set("max_slot_wal_keep_size", firstWALLimit(e.Slot)),
+	}
+}
+
 // settings judges what can invalidate the slot or fill the disk.
 func (j *postgresJudge) settings() {
 	if j.MaxSlotWALKeepBytes == nil {
-		j.Add(finding.Warn, "wal_keep", finding.WALKeepUnlimited,
-			j.Provider.Set("max_slot_wal_keep_size", firstWALLimit(j.Slot)),
-			"max_slot_wal_keep_size has no limit: while no relay reads, WAL fills the disk, and then PostgreSQL stops. "+
-				"With a limit the slot is lost instead: choose what the disk can spare")
+		j.List = append(j.List, j.unlimitedWAL())
 	} else {
 		j.OK("wal_keep", "max_slot_wal_keep_size is %d MB", *j.MaxSlotWALKeepBytes>>20)
 	}

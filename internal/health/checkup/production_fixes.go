@@ -1,0 +1,85 @@
+package checkup
+
+import (
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/sqlfix"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// These fixes are sentences, because a pasted relay run would lack the other flags of the installation.
+const (
+	automaticRepairFix = "restart every relay with --on-slot-lost repair, or RELAY_ON_SLOT_LOST=repair\n" +
+		"the repair sends events from their rows, so nothing but relay may delete those"
+	retentionFix = "this deletes the delivered rows that are older than 3 days, also the present ones\n" +
+		"restart every relay with --retention 72h, or RELAY_RETENTION=72h"
+)
+
+// proposedRole returns the name of the role that relay should use instead of a superuser. The default slot gets the
+// checklist's role. Roles belong to the whole cluster, so the role of another slot has that slot's name.
+func proposedRole(cfg slot.Config, superuser string) string {
+	name := cfg.Slot
+	if name == slot.DefaultSlot {
+		name = "relay"
+	}
+	if name == superuser {
+		return "limited_" + name
+	}
+	return name
+}
+
+// ownRoleFix returns the statements that give relay a role with the checklist's privileges.
+func (e Postgres) ownRoleFix(cfg slot.Config) string {
+	name := proposedRole(cfg, e.Role)
+	role := pgx.Identifier{name}.Sanitize()
+	var lines []string
+	if !e.ProposedRoleExists {
+		lines = append(lines, sqlfix.Noted("CREATE ROLE "+role+" LOGIN PASSWORD '...';", "with a password of your own"))
+	}
+	lines = append(lines,
+		e.Provider.LetReplicate(name),
+		"GRANT pg_monitor TO "+role+";",
+		"GRANT CONNECT ON DATABASE "+pgx.Identifier{e.Database}.Sanitize()+" TO "+role+";")
+	for cfg := range e.Each(cfg) {
+		lines = append(lines,
+			"GRANT USAGE ON SCHEMA "+pgx.Identifier{cfg.Table.Schema}.Sanitize()+" TO "+role+";",
+			"GRANT SELECT, DELETE ON "+cfg.Table.SQL()+" TO "+role+";")
+	}
+	lines = append(lines,
+		state.GrantSQL(name),
+		"then put the role "+role+" into the database URL of every relay, and of doctor")
+	return strings.Join(lines, "\n")
+}
+
+// withheldLimit stands for a fix with which a stream on old servers would have both a size and an age. Those two
+// together let its replicas drift apart.
+const withheldLimit = "do not set it yet: first " + upgradeCluster
+
+// streamAgeFix returns the fix that gives the stream the checklist's max_age.
+func streamAgeFix(s *stream.State) string {
+	if replicatedOnOldServers(s) && canFill(s) {
+		return withheldLimit
+	}
+	return "this deletes the messages that are older than 7 days at once, read or not; " +
+		"choose an age above the longest outage of a consumer\n" + editStream(s, "--max-age 7d")
+}
+
+// streamSizeFix returns the fix that gives the stream a max_bytes. It proposes no number: the present size says nothing
+// about the future rate, and too low a limit stops delivery.
+func streamSizeFix(s *stream.State) string {
+	if replicatedOnOldServers(s) {
+		return withheldLimit
+	}
+	held := human.Size(int64(min(s.Bytes, 1<<62)))
+	return strings.Join([]string{
+		"a SIZE below the present " + held + " deletes the oldest messages at once, read or not",
+		"as SIZE, choose twice what the stream will hold, such as 168GB for 7 days of 100 events/s of 1 KB (docs/sizing.md)",
+		"first make sure that max_file_store on every NATS server has room for SIZE beside the other streams' limits",
+		editStream(s, "--max-bytes SIZE --discard new"),
+	}, "\n")
+}

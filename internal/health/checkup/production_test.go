@@ -1,0 +1,83 @@
+package checkup
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// No fix may give a replicated stream on old servers both a size and an age, whichever of them it lacks.
+func TestChecklistWithholdsLimitsFromAnOldCluster(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		stream    stream.State
+		age, size bool // the fix edits the stream
+	}{
+		"2.14":                   {stream.State{Replicas: 3, ServerVersion: "2.14.0"}, true, true},
+		"2.12":                   {stream.State{Replicas: 3, ServerVersion: "2.12.15"}, true, false},
+		"2.10":                   {stream.State{Replicas: 3}, true, false},
+		"2.12, with max_msgs":    {stream.State{Replicas: 3, ServerVersion: "2.12.15", MaxMsgs: 9}, false, false},
+		"2.12, with one replica": {stream.State{Replicas: 1, ServerVersion: "2.12.15"}, true, true},
+	} {
+		edits := map[finding.Code]bool{}
+		for _, f := range (checklistFacts{stream: &c.stream}).judgeStream() {
+			edits[f.Code] = strings.Contains(f.Fix, "nats stream edit")
+		}
+		if edits[finding.StreamAgeUnlimited] != c.age || edits[finding.StreamSizeUnlimited] != c.size {
+			t.Errorf("%s: these fixes edit the stream: %v", name, edits)
+		}
+	}
+}
+
+func TestChecklistFixesHaveTheNamesOfTheSetUp(t *testing.T) {
+	t.Parallel()
+	pg := wellExamined()
+	pg.Superuser = true
+	pg.CommitTimestamps = true
+	pg.Database = `pay"ments`
+	table := outbox.Table{Schema: "Billing", Name: "events"}
+	facts := checklistFacts{
+		cfg:    slot.Config{Slot: "payments_relay", Tables: []outbox.Table{table}},
+		pg:     &pg,
+		stream: &stream.State{Name: "PAY$MENTS"},
+	}
+	var fixes strings.Builder
+	for _, check := range facts.judge() {
+		fixes.WriteString(check.Fix + "\n")
+	}
+	for _, want := range []string{
+		`GRANT CONNECT ON DATABASE "pay""ments" TO "payments_relay";`,
+		`GRANT SELECT, DELETE ON "Billing"."events" TO "payments_relay";`,
+		"nats stream edit 'PAY$MENTS' --max-age 7d",
+		"nats stream edit 'PAY$MENTS' --max-bytes SIZE --discard new",
+	} {
+		if !strings.Contains(fixes.String(), want) {
+			t.Errorf("no fix has %s:\n%s", want, &fixes)
+		}
+	}
+}
+
+// A stream can have several findings on its limits, of which the checklist replaces only the one that has passed.
+func TestChecklistKeepsOtherFindingsOnItsTopic(t *testing.T) {
+	t.Parallel()
+	var ordinary finding.List
+	ordinary.Add(finding.Warn, "limits", finding.StreamSubjectLimit, "", "drops messages")
+	ordinary.OK("max_age", "for ever")
+	ordinary.OK("writers", "empty")
+	report := &DoctorReport{}
+	report.fixes.Complete = func(fix string) string { return fix }
+	report.add(onNATS, ordinary...)
+
+	report.applyChecklist(checklistFacts{stream: &stream.State{Name: "S"}})
+	var got []string
+	for _, check := range report.Checks {
+		got = append(got, check.Level.String()+" "+check.About)
+	}
+	if want := "warn limits, fail max_age, ok writers, fail limits"; strings.Join(got, ", ") != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
