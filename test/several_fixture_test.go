@@ -86,11 +86,12 @@ func (s *several) startCluster() *sandbox.Postgres {
 	return pg
 }
 
-// startBroker starts NATS with the users of nats.conf.
+// startBroker starts NATS with the users and the storage limit of nats.conf.
 func (s *several) startBroker() {
 	s.t.Helper()
 	configure := func(o *server.Options) {
-		o.Users = s.natsUsers()
+		o.Users = s.natsConf().Users
+		o.JetStreamMaxStore = s.natsConf().JetStreamMaxStore
 		s.natsOptions = o
 	}
 	broker, err := sandbox.StartNATS(s.t.Context(), sandbox.NATSConfig{Configure: configure})
@@ -104,18 +105,18 @@ func (s *several) startBroker() {
 	s.must(err)
 }
 
-func (s *several) natsUsers() []*server.User {
+func (s *several) natsConf() *server.Options {
 	s.t.Helper()
 	var parsed server.Options
 	s.must(parsed.ProcessConfigString(s.readFile("nats.conf")))
-	return parsed.Users
+	return &parsed
 }
 
 // reloadBroker stands in for the page's signal, because the broker runs in the test's process.
 func (s *several) reloadBroker() {
 	s.t.Helper()
 	options := s.natsOptions.Clone()
-	options.Users = s.natsUsers()
+	options.Users = s.natsConf().Users
 	s.must(s.broker.Server().ReloadOptions(options))
 }
 

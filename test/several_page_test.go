@@ -6,6 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/relay/relay/internal/text/typed"
 )
 
 func exampleFile(t *testing.T, name string) string {
@@ -56,6 +60,30 @@ func TestSeveralServicesHasTheChecklistsPermissions(t *testing.T) {
 		if want := subjects(permissions); !slices.Equal(got, want) {
 			t.Errorf("%s has the subjects %v, want %v", user, got, want)
 		}
+	}
+}
+
+// A stream without a limit could use up the room of the others, and the server must have room for all the limits.
+func TestSeveralServicesLimitsEachStream(t *testing.T) {
+	t.Parallel()
+	var conf server.Options
+	if err := conf.ProcessConfigString(exampleFile(t, "nats.conf")); err != nil {
+		t.Fatal(err)
+	}
+	var reserved int64
+	for _, file := range []string{"orders.env", "payments.env", "payments.env"} { // the page copies the last one
+		limit := regexp.MustCompile(`RELAY_MAX_BYTES=(\w+)`).FindStringSubmatch(exampleFile(t, file))
+		if limit == nil {
+			t.Fatalf("%s has no limit for its stream", file)
+		}
+		bytes, err := typed.Size(limit[1])
+		if err != nil {
+			t.Fatal(err)
+		}
+		reserved += int64(bytes)
+	}
+	if !conf.JetStream || conf.JetStreamMaxStore <= reserved {
+		t.Errorf("max_file_store is %d, and the streams reserve %d bytes", conf.JetStreamMaxStore, reserved)
 	}
 }
 

@@ -40,7 +40,8 @@ func (s *several) isHealthy(service, stream string) {
 	if !strings.Contains(status, service+"_relay") || !strings.Contains(status, stream) {
 		s.t.Errorf("the status of %s is:\n%s", service, status)
 	}
-	report := s.paste(loadFile(service), "relay doctor --json")
+	s.open(severalPage, "Check")
+	report := s.paste(loadFile(service), s.quoted("relay doctor --production")+" --json")
 	if regexp.MustCompile(`"status": ?"(warn|fail)`).MatchString(report) {
 		s.t.Errorf("doctor complains about %s", service)
 	}
