@@ -84,8 +84,8 @@ func TestProcedureLostStreamBesideALeader(t *testing.T) {
 func (p *production) losesStream() {
 	p.t.Helper()
 	before := p.stream().CachedInfo().Config
+	p.stopConsumer() // first, because Serve returns an error once it notices that its JetStream consumer is gone
 	p.must(p.js.DeleteStream(p.t.Context(), before.Name))
-	p.stopConsumer()
 	p.more(20)
 
 	p.open("maintenance.md", "Move the stream")
