@@ -51,7 +51,7 @@ func (p *production) doctorFinds(want string) []doctorCheck {
 }
 
 var (
-	fixNamesFlag = regexp.MustCompile(`(?:restart every relay|let relay run) with (--\S+ \w+)`)
+	fixNamesFlag = regexp.MustCompile(`(?:^add|let relay run with) (--\S+ \w+)`)
 	fixNamesRole = regexp.MustCompile(`put the role "(\w+)" into the database URL`)
 )
 

@@ -70,7 +70,7 @@ func TestDoctorFindsAnOmittedStep(t *testing.T) {
 				p.must(err)
 				p.succeeds("relay stream accept")
 			},
-			want: "fail stream_size_unlimited", begins: "a SIZE below the present",
+			want: "fail stream_size_unlimited", begins: "a SIZE below what the stream holds",
 		},
 		"the stream's size in a cluster": {cluster: true, omit: []string{streamSizeStep}, want: "fail stream_size_unlimited"},
 		"the automatic repair":           {omit: []string{" --on-slot-lost repair"}, want: "fail automatic_repair_off"},

@@ -14,10 +14,10 @@ import (
 
 // These fixes are sentences, because a pasted relay run would lack the other flags of the installation.
 const (
-	automaticRepairFix = "restart every relay with --on-slot-lost repair, or RELAY_ON_SLOT_LOST=repair\n" +
+	automaticRepairFix = "add --on-slot-lost repair (RELAY_ON_SLOT_LOST=repair) to every relay, and restart it\n" +
 		"the repair sends events from their rows, so nothing but relay may delete those"
-	retentionFix = "this deletes the delivered rows that are older than 3 days, also the present ones\n" +
-		"restart every relay with --retention 72h, or RELAY_RETENTION=72h"
+	retentionFix = "this deletes the delivered rows that are older than 3 days, starting at once\n" +
+		"add --retention 72h (RELAY_RETENTION=72h) to every relay, and restart it"
 )
 
 // proposedRole returns the name of the role that relay should use instead of a superuser. The default slot gets the
@@ -77,7 +77,7 @@ func streamSizeFix(s *stream.State) string {
 	}
 	held := human.Size(int64(min(s.Bytes, 1<<62)))
 	return strings.Join([]string{
-		"a SIZE below the present " + held + " deletes the oldest messages at once, read or not",
+		"a SIZE below what the stream holds (now " + held + ") deletes the oldest messages at once, read or not",
 		"as SIZE, choose twice what the stream will hold, such as 168GB for 7 days of 100 events/s of 1 KB (docs/sizing.md)",
 		"first make sure that max_file_store on every NATS server has room for SIZE beside the other streams' limits",
 		editStream(s, "--max-bytes SIZE --discard new"),
