@@ -26,12 +26,14 @@ func TestLinesForAShell(t *testing.T) {
 		MaxAge: 1, MaxMsgsPerSubject: 1, MaxMsgs: 10, Messages: 10, MaxMsgSize: 10,
 	}
 	lines := []string{sick.JudgePayload(1<<20, "rows")[0].Fix}
-	for _, check := range sick.Findings() {
-		lines = append(lines, check.Fix)
+	unlimited := checklistFacts{stream: &stream.State{Name: name}}
+	for _, check := range slices.Concat(sick.Findings(), unlimited.judgeStream()) {
+		lines = append(lines, strings.Split(check.Fix, "\n")...)
 	}
 	typed := 0
 	for _, line := range lines {
-		if !strings.HasPrefix(line, "nats ") && !strings.HasPrefix(line, "relay ") {
+		isCommand := strings.HasPrefix(line, "nats ") || strings.HasPrefix(line, "relay ")
+		if !isCommand || line == "relay stream accept" { // that one takes the name from the stored set-up
 			continue
 		}
 		typed++

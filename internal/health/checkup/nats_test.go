@@ -45,7 +45,7 @@ func TestDoctorFindings(t *testing.T) {
 		"bytes":           {func(e *NATS) { e.Stream.MaxBytes, e.Stream.Bytes = 1000, 950 }, "stream_full"},
 
 		// The connected server is new in each of these, as behind a leaf node.
-		"limit on 2.14":     {func(e *NATS) { e.Stream.ServerVersion, e.Stream.MaxBytes = "2.14.11", 1000 }, ""},
+		"limit on 2.14":     {func(e *NATS) { e.Stream.ServerVersion, e.Stream.MaxBytes = "2.14.10", 1000 }, ""},
 		"limit on 2.12":     {func(e *NATS) { e.Stream.ServerVersion, e.Stream.MaxBytes = "2.12.15", 1000 }, "nats_version"},
 		"limit on 2.10":     {func(e *NATS) { e.Stream.ServerVersion, e.Stream.MaxBytes = "", 1000 }, "nats_version"},
 		"max_msgs on 2.12":  {func(e *NATS) { e.Stream.ServerVersion, e.Stream.MaxMsgs = "2.12.15", 1000 }, "nats_version"},
