@@ -88,15 +88,17 @@ func failureOf(r slog.Record) Failure {
 	return f
 }
 
-// markResolved marks the failures that an overview shows to be over. A mark stays until the failure is logged again,
-// because a later overview can lack the evidence: a relay that has given up the slot has no audit.
+// markResolved marks the failures that an overview shows to be over. A mark stays until the fault is logged or found
+// again, because a later overview can lack the evidence: a relay that has given up the slot has no audit.
 func (f *failures) markResolved(seen overview) {
+	present := append(seen.Faults(), seen.danger.Finding)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i, one := range f.all {
-		if seen.resolves(finding.Code(human.ValueOr(one.Code, "")), one.Last) {
-			f.all[i].Resolved = true
-		}
+		code := finding.Code(human.ValueOr(one.Code, ""))
+		foundAgain := slices.ContainsFunc(present, func(fault finding.Finding) bool { return fault.Code == code })
+		staysResolved := one.Resolved && !foundAgain
+		f.all[i].Resolved = staysResolved || seen.resolves(code, one.Last)
 	}
 }
 

@@ -160,3 +160,22 @@ func TestResolvedFailureStaysResolvedUntilItRecurs(t *testing.T) {
 		expect("after the next loss", false)
 	})
 }
+
+// A relay logs a finding about the catalog only once, however often the fault comes back.
+func TestFailureThatIsFoundAgainIsNotResolved(t *testing.T) {
+	t.Parallel()
+	var logged failures
+	logged.watch(slog.New(slog.DiscardHandler)).Warn("a table is not published", "code", finding.TableNotPublished)
+	inspected := overview{status: pump.Status{SlotAt: time.Now().Add(time.Second)}}
+	foundAgain := inspected
+	foundAgain.Catalog = finding.List{{Level: finding.Fail, Code: finding.TableNotPublished}}
+	for i, step := range []struct {
+		seen     overview
+		resolved bool
+	}{{inspected, true}, {overview{}, true}, {foundAgain, false}, {overview{}, false}, {inspected, true}} {
+		logged.markResolved(step.seen)
+		if got := logged.list()[0].Resolved; got != step.resolved {
+			t.Errorf("step %d: resolved = %t", i, got)
+		}
+	}
+}
