@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -36,6 +37,7 @@ func TestRulesToAdapt(t *testing.T) {
 	series := []string{
 		`inbox_held_overdue_seconds{consumer="billing"}` + stays,
 		`inbox_held_overdue_seconds{consumer="shipping"}` + vanishes,
+		`inbox_held_overdue_seconds{consumer="shipping", job="service"}` + strings.Repeat(" NaN", 80), // of metrics.go
 	}
 	for _, instance := range []string{"a", "b"} {
 		for _, consumer := range []string{"billing", "shipping-0", "shipping-1", "shipping-2"} {

@@ -73,6 +73,7 @@ func alertTests() []alertTest {
 		{"RelayConsumerStuck", "a consumer without a process", []string{"relay_consumer_still_seconds" + one + " 0x20 0+30x60 0x40", "relay_consumer_still_seconds" + two + nans}, 14, 16, 45},
 		{"RelayConsumerLate", "one event hangs", []string{wait + " 0x20 0+30x60 0x40"}, 21, 22, 42},
 		{"RelayConsumerLate", "a stale ack floor until the first ack", []string{wait + " 0x19 86400 0x100"}, 20, 0, 0},
+		{"RelayConsumerLate", "a stale ack floor, and then that relay stops", []string{wait + " 0x19 86400 stale", strings.Replace(wait, `"a"`, `"b"`, 1) + " 0x120"}, 20, 0, 0},
 		{"RelayConsumerLate", "a backlog that takes nine minutes", []string{wait + " 0+30x18 0x100"}, 20, 0, 0},
 		{"RelayConsumerLate", "one list in eight succeeds", []string{wait + strings.Repeat(" 3600 stale _x6", 8) + " 0x60"}, 0, 1, 35},
 		{"RelayConsumerLate", "an unknown consumer hides no other", []string{wait + " 0+30x60 0x40", "relay_consumer_wait_seconds" + one + nans}, 11, 12, 32},
@@ -212,7 +213,7 @@ func TestRulesNameTheRunbook(t *testing.T) {
 			anchors[strings.ReplaceAll(regexp.MustCompile(`[^a-z0-9 _-]`).ReplaceAllString(title, ""), " ", "-")] = true
 		}
 	}
-	for _, rule := range load(t, rulesFile) {
+	for _, rule := range load(t, rulesFile, inboxRulesFile) {
 		if !slices.Contains([]string{"critical", "warning"}, rule.Labels["severity"]) {
 			t.Errorf("%s: severity %q", rule.Alert, rule.Labels["severity"])
 		}

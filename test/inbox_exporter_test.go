@@ -71,7 +71,14 @@ func TestInboxQueryUnderTheExporter(t *testing.T) {
 	mustExec(t, conn, inboxRows)
 	steps := section(t, manualPage(t, "operating-consumers.md"), "Metrics and alerts")
 	role := sandbox.Name(t) // roles belong to the server, which other tests share
-	mustExec(t, conn, strings.ReplaceAll(codeBlock(t, steps, "sql"), "inbox_monitor", role))
+	admin, owner := role+"_admin", role+"_owner"
+	mustExec(t, conn, `CREATE ROLE `+admin+` CREATEROLE; CREATE ROLE `+owner)
+	for _, table := range []string{"inbox_consumers", "inbox_dead", "inbox_expired", "inbox_held"} {
+		mustExec(t, conn, `ALTER TABLE `+table+` OWNER TO `+owner)
+	}
+	createRole, grant, _ := strings.Cut(strings.ReplaceAll(steps, "inbox_monitor", role), "\n2. ")
+	mustExec(t, conn, `SET ROLE `+admin+`;`+codeBlock(t, createRole, "sql"))
+	mustExec(t, conn, `SET ROLE `+owner+`;`+codeBlock(t, grant, "sql")+`RESET ROLE`)
 	asRole, err := url.Parse(database)
 	if err != nil {
 		t.Fatal(err)
@@ -99,9 +106,9 @@ func TestInboxQueryUnderTheExporter(t *testing.T) {
 	}
 
 	// The manual's rule for a failing exporter relies on the series being absent, and not stale or 0.
-	mustExec(t, conn, `REVOKE SELECT (due_at) ON inbox_held FROM `+role)
+	mustExec(t, conn, `ALTER TABLE inbox_held ENABLE ROW LEVEL SECURITY`)
 	if got := scrape(); len(got) > 0 {
-		t.Errorf("although its query fails, the exporter has %v", got)
+		t.Errorf("although the held events are hidden from it, the exporter has %v", got)
 	}
 
 	mustExec(t, conn, `SET ROLE `+role)

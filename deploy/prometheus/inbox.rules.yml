@@ -13,7 +13,7 @@ groups:
         annotations:
           summary: "Consumer {{ $labels.consumer }} has {{ $value }} dead letters"
           description: "relay inbox dead lists them with their errors. Fix the cause, then run relay inbox retry."
-          runbook_url: https://github.com/relay/relay/blob/main/docs/consuming.md#dead-letters
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#dead-letters
       - alert: InboxExpiredMessages
         expr: max by (job, consumer) (inbox_expired_spans) > 0
         labels:

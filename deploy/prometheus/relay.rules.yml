@@ -128,13 +128,12 @@ groups:
 
       - alert: RelayConsumerLate
         # One event that hangs among others, or a consumer that falls behind. To exempt a consumer, silence its label.
-        # The last value counts for two minutes while the wait is unknown. Otherwise a relay that can list the consumers only
-        # now and then would raise neither this alert nor the next.
+        # The last value counts for two minutes while no relay knows the wait. Otherwise relays that can list the consumers
+        # only now and then would raise neither this alert nor the next.
         expr: |
-          max by (job, consumer) (
-            max_over_time(relay_consumer_wait_seconds[2m]) > 600
-            unless relay_consumer_wait_seconds <= 600
-          )
+          max by (job, consumer) (max_over_time(relay_consumer_wait_seconds[2m])) > 600
+          unless
+          max by (job, consumer) (relay_consumer_wait_seconds) <= 600
         # Until a consumer's next ack, its ack floor can be too low, and its wait too long.
         for: 1m
         labels: {severity: warning}
