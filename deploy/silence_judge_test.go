@@ -141,7 +141,25 @@ func (r round) blindSpot(e event) string {
 	if e.Service != "faulty" || e.Held || e.Dead != nil {
 		return ""
 	}
-	return map[string]string{"deleted": consumerIsGone, "filter": filterMisses, "max deliver": deliveriesUsedUp}[r.Fault.Consumer]
+	// A stopped service has got no event but the first, and that one only if its handler had to fail or hang.
+	gotOnlyEvent := r.Fault.Quiet && (strings.Contains(r.Fault.Handler, "fails") || r.Fault.Handler == "hangs")
+	delivered := !r.Fault.Stopped || gotOnlyEvent
+	switch {
+	case r.Fault.Consumer == "deleted":
+		return consumerIsGone
+	case r.Fault.Consumer == "filter":
+		return filterMisses
+	case r.Fault.Consumer == "max deliver" && delivered:
+		return deliveriesUsedUp
+	}
+	return ""
+}
+
+// leadsTo reports whether an alert makes an operator look for a late event of a service. One that names no consumer must
+// be about consumers or about delivery.
+func (a alert) leadsTo(service string) bool {
+	general := []string{"RelayConsumerStuck", "RelayConsumersUnknown", "RelayNoLeader", "RelayStalled", "RelayLag"}
+	return a.service == service || slices.Contains(general, a.name)
 }
 
 // silences returns a line for each minute at which an event is overdue and no alert fires for its service, and the blind
@@ -149,7 +167,7 @@ func (r round) blindSpot(e event) string {
 func (r round) silences(alerts []alert) (lines []string, excuse string) {
 	for minute := range r.lastMinute() + 1 {
 		for _, e := range r.Events {
-			covers := func(a alert) bool { return a.minute == minute && (a.service == "" || a.service == e.Service) }
+			covers := func(a alert) bool { return a.minute == minute && a.leadsTo(e.Service) }
 			if !e.overdue(minute) || slices.ContainsFunc(alerts, covers) {
 				continue
 			}
@@ -176,48 +194,74 @@ func (r round) falseAlarms(alerts []alert) (lines []string) {
 }
 
 func (r round) bearsOut(a alert) bool {
-	switch a.name {
-	case "RelayConsumersUnknown":
+	aboutLateEvent := a.name == "RelayConsumerLate" || a.name == "InboxHeldEvents"
+	switch {
+	case a.name == "RelayConsumersUnknown":
 		return r.Fault.Refused
-	case "RelayConsumerLate", "InboxHeldEvents":
-		// A consumer that is killed or paused between an effect and its ack keeps that message waiting.
-		withholdsAcks := a.service == "faulty" && (r.Fault.Stopped || r.Fault.Consumer != "")
-		return withholdsAcks || r.hasWaitedLong(a.service, a.minute)
+	case !aboutLateEvent: // a released rule may report an election or a deployment, which last long in a round's time
+		return true
+	case a.service == "newcomer": // see startsWithoutHistory
+		return a.minute < r.lastMinute() && r.hasWaited(a, 0.5)
+	case a.service != "faulty" || r.healthy():
+		return false
 	}
-	return true // a released rule may report an election or a deployment, which are far longer in a round's time
+	// A consumer that is killed or paused between an effect and its ack keeps that message waiting.
+	withholdsAcks := r.Fault.Stopped || r.Fault.Consumer != ""
+	return withholdsAcks || r.hasWaited(a, 9)
 }
 
-// hasWaitedLong reports whether an event of a service had been waiting for long shortly before a minute. The margins
-// allow for the age of a scrape, and for the two minutes for which the rule remembers a value.
-func (r round) hasWaitedLong(service string, minute int) bool {
-	const shortlyBefore = 4
-	long := 9.0
-	if service == "newcomer" { // see startsWithoutHistory
-		long = 0.5
-	}
+func (r round) healthy() bool {
+	f := r.Fault
+	return f.Handler == "" && f.Consumer == "" && !f.Stopped && !f.Refused && !f.NoRelay
+}
+
+// hasWaited reports whether an event of the alert's service had waited for so many minutes shortly before the alert.
+// "Shortly" allows for the age of a scrape, and for the two minutes for which a rule remembers a value.
+func (r round) hasWaited(a alert, minutes float64) bool {
+	const shortly = 4
 	return slices.ContainsFunc(r.Events, func(e event) bool {
-		until := min(e.waitedUntil(), float64(minute))
-		return e.Service == service && until-e.Committed >= long && until >= float64(minute-shortlyBefore)
+		until := min(e.waitedUntil(), float64(a.minute))
+		return e.Service == a.service && until-e.Committed >= minutes && until >= float64(a.minute-shortly)
 	})
 }
 
 // The rounds show that the judge finds a silence. This shows that it finds a false alarm.
 func TestJudgeFindsFalseAlarms(t *testing.T) {
 	t.Parallel()
-	r := round{Events: []event{
-		{Service: "healthy", Committed: 1, Effect: new(11.0)},
-		{Service: "healthy", Committed: 18, Effect: new(20.0)},
-		{Service: "faulty"},
+	r := round{Scrapes: make([]map[string]string, 55), Events: []event{
+		{Service: "faulty", Committed: 1, Effect: new(11.0)},
+		{Service: "faulty", Committed: 18, Effect: new(20.0)},
+		{Service: "healthy"},
+		{Service: "newcomer", Committed: 15},
 	}}
+	r.Fault.Handler = "fails"
 	for a, justified := range map[alert]bool{
-		{12, "RelayConsumerLate", "healthy"}: true,
-		{20, "RelayConsumerLate", "healthy"}: false,
-		{20, "InboxHeldEvents", "healthy"}:   false,
-		{20, "InboxHeldEvents", "faulty"}:    true,
-		{5, "RelayConsumerLate", "faulty"}:   false,
-		{20, "RelayConsumersUnknown", ""}:    false,
+		{12, "RelayConsumerLate", "faulty"}:   true,
+		{5, "RelayConsumerLate", "faulty"}:    false,
+		{20, "InboxHeldEvents", "faulty"}:     false,
+		{20, "RelayConsumerLate", "healthy"}:  false,
+		{20, "InboxHeldEvents", "healthy"}:    false,
+		{17, "RelayConsumerLate", "newcomer"}: true,
+		{27, "RelayConsumerLate", "newcomer"}: false,
+		{20, "RelayConsumersUnknown", ""}:     false,
 	} {
 		if got := r.falseAlarms([]alert{a}); (len(got) == 0) != justified {
+			t.Errorf("%+v: %q", a, got)
+		}
+	}
+}
+
+func TestJudgeTakesNoUnrelatedAlertForAnAnswer(t *testing.T) {
+	t.Parallel()
+	r := round{Scrapes: make([]map[string]string, 2*promisedMinutes+1), Events: []event{{Service: "faulty"}}}
+	for a, answers := range map[alert]bool{
+		{promisedMinutes, "RelayConsumerLate", "faulty"}:     true,
+		{promisedMinutes, "RelayNoLeader", ""}:               true,
+		{promisedMinutes - 1, "RelayConsumerLate", "faulty"}: false,
+		{promisedMinutes, "RelayConsumerLate", "healthy"}:    false,
+		{promisedMinutes, "RelayStreamFills", ""}:            false,
+	} {
+		if got, _ := r.silences([]alert{a}); (len(got) == 0) != answers {
 			t.Errorf("%+v: %q", a, got)
 		}
 	}

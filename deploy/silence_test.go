@@ -61,6 +61,7 @@ type scripted struct {
 	seed   uint64
 	needs  string // without this rule, an event is late in silence
 	unseen string // the blind spot that excuses its events
+	calm   bool   // it has no fault, but an election and deployments
 }
 
 func scriptedRounds() []scripted {
@@ -69,7 +70,7 @@ func scriptedRounds() []scripted {
 		{seed: 370, needs: "InboxHeldEvents"},      // a held event of a stopped service
 		{seed: 31, needs: "RelayConsumersUnknown"}, // a hang behind a refused list
 		{seed: 88, unseen: consumerIsGone},         // a deleted consumer
-		{seed: 7},                                  // no fault, but an election and deployments
+		{seed: 7, calm: true},
 	}
 }
 
@@ -88,6 +89,9 @@ func play(t *testing.T, chaos string, s scripted) {
 			if silences, _ := r.silences(without(alerts, s.needs)); len(silences) == 0 {
 				t.Errorf("the round passes without %s", s.needs)
 			}
+		}
+		if s.calm && !r.healthy() {
+			t.Error("the seed draws a fault")
 		}
 		if s.unseen != "" && excuses != s.unseen {
 			t.Errorf("the round is excused by %q, want %q", excuses, s.unseen)

@@ -115,7 +115,7 @@ func (l *lasting) open(ctx context.Context) error {
 func (f lastingFault) services() []serviceKind {
 	kinds := []serviceKind{
 		{Name: faultyService, Replicas: 1, Hold: f.Hold, Partitions: f.Partitions, Fault: f.Handler},
-		{Name: healthyService, Replicas: 2, Hold: f.Hold, Partitions: f.Partitions},
+		{Name: healthyService, Replicas: 2, Hold: f.Hold, Partitions: f.Partitions, Fault: flaky},
 		{Name: newcomerService, Replicas: 1, Topics: []string{"refund"}, WithoutHistory: true},
 	}
 	for i := range kinds {

@@ -10,6 +10,9 @@ const (
 	fails          handlerFault = "fails"
 	failsThenHangs handlerFault = "fails, then hangs"
 	tooSlow        handlerFault = "is too slow" // for every event
+
+	// flaky is no fault: a healthy service has it, so that its inbox_held is seldom empty.
+	flaky handlerFault = "fails one call in three"
 )
 
 // consumerFault is what an operator does to the JetStream consumers of the faulty service.

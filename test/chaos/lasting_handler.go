@@ -23,12 +23,22 @@ const (
 
 // misbehave plays the replica's handler fault for an event.
 func (r replica) misbehave(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
-	if r.Fault == tooSlow {
+	switch r.Fault {
+	case tooSlow:
 		return pause(ctx, slowHandler)
+	case flaky:
+		if oneIn(3) {
+			return errors.New("bad luck")
+		}
+	case hangs, fails, failsThenHangs:
+		if string(m.Data) == culpritPayload {
+			return r.meetCulprit(ctx, tx)
+		}
 	}
-	if r.Fault == "" || string(m.Data) != culpritPayload {
-		return nil
-	}
+	return nil
+}
+
+func (r replica) meetCulprit(ctx context.Context, tx pgx.Tx) error {
 	var call int
 	if err := tx.QueryRow(ctx, `SELECT nextval('culprit_calls')`).Scan(&call); err != nil {
 		return err

@@ -67,10 +67,10 @@ func (l *lasting) scrapeUntil(ctx context.Context, over <-chan struct{}) (all []
 		for _, relay := range l.relays {
 			l.scrapeRelay(ctx, relay, series)
 		}
-		all = append(all, series)
-		for len(all) < int(time.Since(l.began)/scrapeEvery) {
-			all = append(all, series)
+		for len(all) > 0 && len(all) < int(time.Since(l.began)/scrapeEvery) {
+			all = append(all, all[len(all)-1])
 		}
+		all = append(all, series)
 		select {
 		case <-over:
 			return all, nil
