@@ -47,7 +47,7 @@ func (p *Publisher) noteStaged(e *EpochError) error {
 	p.staged.due = p.staged.refusals >= stagedTries
 	e.Text = fmt.Sprintf("the stream's leader has the id without a message: before NATS 2.12 it keeps the id of a refused message "+
 		"for the duplicate window (%s)", p.stream.DuplicateWindow)
-	fix := "upgrade to NATS 2.12; until then a new stream leader ends the stall (nats stream cluster step-down)"
+	fix := "upgrade to NATS 2.14; until then a new stream leader ends the stall (nats stream cluster step-down)"
 	return &finding.Error{Code: e.Code, Err: e, Fix: fix}
 }
 

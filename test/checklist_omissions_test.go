@@ -43,7 +43,7 @@ func TestDoctorFindsAnOmittedStep(t *testing.T) {
 		says    string // in the finding's text
 		begins  string // the fix
 	}{
-		"relay's credentials": {depart: runAsSuperuser, want: "fail role_superuser", begins: "ALTER ROLE"},
+		"relay's credentials": {depart: runAsSuperuser, want: "fail role_superuser", begins: `the role "relay" exists`},
 		"relay's role": {
 			depart: func(p *production) {
 				p.exec("DROP OWNED BY relay; DROP ROLE relay")
@@ -78,6 +78,10 @@ func TestDoctorFindsAnOmittedStep(t *testing.T) {
 			omit: []string{" --retention 72h"},
 			want: "warn retention_off", says: "scheduled relay outbox prune", begins: "this deletes",
 		},
+		"the privilege to delete": {
+			depart: func(p *production) { p.exec("REVOKE DELETE ON outbox FROM relay") },
+			want:   "warn retention_off", says: "may not delete rows",
+		},
 		"the confirm delay": {
 			omit: []string{" --confirm-delay 130s"},
 			want: "warn stream_replicas", says: "sync_interval: always",
@@ -101,6 +105,21 @@ func TestDoctorFindsAnOmittedStep(t *testing.T) {
 			p.isComplete()
 		})
 	}
+}
+
+// An operator may run doctor with the checklist's URL, although the relays have another.
+func TestDoctorFindsALeaderThatIsASuperuser(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	p := prepareByChecklist(t, checklist{})
+	ordinary := p.env
+	runAsSuperuser(p)
+	p.startRelays()
+	p.env = ordinary
+	found := p.doctorFinds("fail role_superuser")[0]
+	says(t, "the finding", found.Text, "the leader has connected as the superuser")
+	p.applyFix(found.Fix)
+	p.isComplete()
 }
 
 // isComplete checks that the relays deliver, and that neither doctor nor status has anything to report.
@@ -167,11 +186,16 @@ func TestDoctorOnAnOlderCluster(t *testing.T) {
 
 			const drift = "the replicas drift apart"
 			says(t, "doctor", fmt.Sprint(p.complaints()), "warn nats_version", drift)
-			p.applyFix(p.doctorFinds("fail nats_version")[0].Fix) // what it advises until the upgrade
+			stalls := "" // an ordinary warning, which keeps its level
+			if p.js.Conn().ConnectedServerVersion() < "2.12" {
+				stalls = "warn nats_version, "
+			}
+			found := p.doctorFinds(stalls + "fail nats_version")
+			p.applyFix(found[len(found)-1].Fix) // what it advises until the upgrade
 			if report := fmt.Sprint(p.complaints()); strings.Contains(report, drift) {
 				t.Errorf("doctor warns of a stream without a limit: %s", report)
 			}
-			for _, check := range p.doctorFinds("fail nats_version, fail stream_size_unlimited") {
+			for _, check := range p.doctorFinds(stalls + "fail stream_size_unlimited, fail nats_version") {
 				if !strings.Contains(check.Fix, "upgrade every server") || strings.Contains(check.Fix, "nats stream edit") {
 					t.Errorf("the fix of %s is:\n%s", check.Code, check.Fix)
 				}

@@ -92,7 +92,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The stream has used {{ $value | humanizePercentage }} of its limit ({{ $labels.job }})
-          description: At its limit the stream refuses events, and delivery stops. Raise the limit, and the server's max_file_store if needed.
+          description: At its limit the stream refuses events, and delivery stops. First make room in max_file_store on every server, and then raise the limit.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#stream-fills
 
       - alert: RelaySecondPrimary

@@ -12,7 +12,7 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-const aboutNATSVersion = "nats_version"
+const aboutClusterVersion = "cluster_version"
 
 const testedVersion = "2.10"
 
@@ -25,7 +25,7 @@ const upgradeCluster = "upgrade every server of the cluster to nats-server " + c
 // version judges the version of nats-server. It warns of one that relay is not tested with, and otherwise names the
 // features that need a later one. It also warns of what an older cluster does to the stream.
 func (j *natsJudge) version() {
-	const about = aboutNATSVersion
+	const about = "nats_version"
 	if older(j.ServerVersion, testedVersion) {
 		j.Add(finding.Warn, about, finding.NATSVersion, "upgrade nats-server", "nats-server %s is older than %s: relay is not tested with it",
 			j.ServerVersion, testedVersion)
@@ -52,7 +52,7 @@ func (j *natsJudge) version() {
 			human.Span(s.DuplicateWindow))
 	}
 	if replicatedOnOldServers(s) && canFill(s) {
-		j.Add(finding.Warn, about, finding.NATSVersion, oldClusterFix(s), "%s", oldClusterText(s))
+		j.Add(finding.Warn, aboutClusterVersion, finding.NATSVersion, oldClusterFix(s), "%s", oldClusterText(s))
 	}
 }
 
@@ -74,7 +74,7 @@ func oldClusterText(s *stream.State) string {
 		s.Name, cmp.Or(s.ServerVersion, "2.10 or older"), clusterVersion)
 }
 
-// oldClusterFix returns the fix for a replicated stream on old servers. Until the upgrade it removes the size limits:
+// oldClusterFix returns the fix for a replicated stream on old servers. Until the upgrade the stream must not fill:
 // a disk that fills stops delivery, but replicas that differ lose events.
 func oldClusterFix(s *stream.State) string {
 	if !canFill(s) {
@@ -84,7 +84,9 @@ func oldClusterFix(s *stream.State) string {
 	if s.MaxMsgs > 0 {
 		unlimited += " --max-msgs=-1"
 	}
-	return upgradeCluster + "\nuntil then, remove the limit, and watch the servers' storage yourself\n" + editStream(s, unlimited)
+	return upgradeCluster + "\nuntil then, keep the limit so high that the stream never fills, or else remove it as follows; " +
+		"you must then watch the servers' storage yourself, because the stream can use up the room of all others\n" +
+		editStream(s, unlimited)
 }
 
 // editStream returns the lines of a fix that change the stream with these flags, and have relay accept the change.

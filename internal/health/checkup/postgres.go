@@ -36,6 +36,7 @@ type Postgres struct {
 	Patroni                bool   `json:"patroni"`              // cluster_name is on the command line, where Patroni puts it
 	CommitTimestamps       bool   `json:"commit_timestamps"`    // the setting track_commit_timestamp
 	ProposedRoleExists     bool   `json:"proposed_role_exists"` // the server has the role of proposedRole
+	SuperuserLeader        string `json:"superuser_leader"`     // the role that holds the slot, if that is a superuser
 	// OutputPlugins is the setting output_plugin_libraries; nil if the server lacks it, or the role may not read it.
 	OutputPlugins *string `json:"output_plugins"`
 
@@ -59,6 +60,9 @@ type TableFacts struct {
 	CheckRaw      bool `json:"check_raw"`   // its definition has control characters
 	CheckCalls    bool `json:"check_calls"` // it calls a function that is not built in
 	IDKey         bool `json:"id_key"`      // a unique index on id, or with id in a partitioned table
+	// NoDelete: the connection's role may not delete the table's rows.
+	NoDelete    bool `json:"no_delete"`
+	Partitioned bool `json:"partitioned"`
 
 	Payload    *PayloadSample `json:"-"` // nil if it could not be read
 	PayloadErr error          `json:"-"`
@@ -97,6 +101,10 @@ SELECT jsonb_build_object(
 	'patroni', (SELECT source = 'command line' FROM pg_settings WHERE name = 'cluster_name'),
 	'commit_timestamps', current_setting('track_commit_timestamp')::bool,
 	'proposed_role_exists', EXISTS (SELECT FROM pg_roles WHERE rolname = $5::name),
+	'superuser_leader', (SELECT rolname FROM pg_replication_slots s JOIN pg_stat_activity a ON a.pid = s.active_pid
+		JOIN pg_roles r ON r.oid = a.usesysid WHERE s.slot_name = $6::name AND s.database = current_database() AND r.rolsuper),
+	'no_delete', EXISTS (SELECT FROM t WHERE NOT has_table_privilege(t.oid, 'DELETE')),
+	'partitioned', EXISTS (SELECT FROM t WHERE t.relkind = 'p'),
 	'check', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
 		WHERE k.contype = 'c' AND k.conname = '` + outbox.CheckName + `'),
 	'check_outdated', (SELECT coalesce(bool_or(` + fit.OutdatedSQL + `), false)
@@ -167,7 +175,7 @@ func (e *Postgres) askTables(ctx context.Context, conn *pgx.Conn, cfg slot.Confi
 func (e *Postgres) ask(ctx context.Context, conn *pgx.Conn, cfg slot.Config) error {
 	var doc []byte
 	err := conn.QueryRow(ctx, examineSQL, pgx.QueryExecModeExec, cfg.Table.Schema, cfg.Table.Name,
-		int64(conn.PgConn().PID()), cfg.Layout.Column(outbox.ColumnID), proposedRole(cfg, e.Role)).Scan(&doc)
+		int64(conn.PgConn().PID()), cfg.Layout.Column(outbox.ColumnID), proposedRole(cfg, e.Role), cfg.Slot).Scan(&doc)
 	if err != nil {
 		return fmt.Errorf("examine the server: %w", err)
 	}

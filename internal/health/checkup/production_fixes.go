@@ -15,17 +15,22 @@ import (
 // These fixes are sentences, because a pasted relay run would lack the other flags of the installation.
 const (
 	automaticRepairFix = "add --on-slot-lost repair (RELAY_ON_SLOT_LOST=repair) to every relay, and restart it\n" +
-		"the repair sends events from their rows, so nothing but relay may delete those"
+		"the repair sends events from their rows, so nothing but relay may delete those\n" +
+		"from then on, stop the relays before you restore the database, because the repair can mistake a restore for a failover"
 	retentionFix = "this deletes the delivered rows that are older than 3 days, starting at once\n" +
 		"add --retention 72h (RELAY_RETENTION=72h) to every relay, and restart it"
 )
 
 // proposedRole returns the name of the role that relay should use instead of a superuser. The default slot gets the
-// checklist's role. Roles belong to the whole cluster, so the role of another slot has that slot's name.
+// checklist's role. Roles belong to the whole cluster, so the role of another slot is named after that slot, but not
+// like an application, whose role may have the slot's name.
 func proposedRole(cfg slot.Config, superuser string) string {
 	name := cfg.Slot
 	if name == slot.DefaultSlot {
 		name = "relay"
+	}
+	if !strings.HasSuffix(name, "relay") {
+		name = "relay_" + name
 	}
 	if name == superuser {
 		return "limited_" + name
@@ -37,22 +42,43 @@ func proposedRole(cfg slot.Config, superuser string) string {
 func (e Postgres) ownRoleFix(cfg slot.Config) string {
 	name := proposedRole(cfg, e.Role)
 	role := pgx.Identifier{name}.Sanitize()
-	var lines []string
-	if !e.ProposedRoleExists {
-		lines = append(lines, sqlfix.Noted("CREATE ROLE "+role+" LOGIN PASSWORD '...';", "with a password of your own"))
+	first := sqlfix.Noted("CREATE ROLE "+role+" LOGIN PASSWORD '...';", "with a password of your own")
+	if e.ProposedRoleExists {
+		first = "the role " + role + " exists: unless it is an ordinary login of relay alone, create another for these statements, " +
+			"because REPLICATION can read every table"
 	}
-	lines = append(lines,
+	lines := []string{
+		first,
 		e.Provider.LetReplicate(name),
-		"GRANT pg_monitor TO "+role+";",
-		"GRANT CONNECT ON DATABASE "+pgx.Identifier{e.Database}.Sanitize()+" TO "+role+";")
-	for cfg := range e.Each(cfg) {
+		"GRANT pg_monitor TO " + role + ";",
+		"GRANT CONNECT ON DATABASE " + pgx.Identifier{e.Database}.Sanitize() + " TO " + role + ";",
+	}
+	partitioned := false
+	for cfg, table := range e.each(cfg) {
+		partitioned = partitioned || table.Partitioned
 		lines = append(lines,
 			"GRANT USAGE ON SCHEMA "+pgx.Identifier{cfg.Table.Schema}.Sanitize()+" TO "+role+";",
 			"GRANT SELECT, DELETE ON "+cfg.Table.SQL()+" TO "+role+";")
 	}
-	lines = append(lines,
-		state.GrantSQL(name),
-		"then put the role "+role+" into the database URL of every relay, and of doctor")
+	lines = append(lines, state.GrantSQL(name), "then "+useRoleFix(name)+", and of doctor")
+	if partitioned {
+		lines = append(lines, "run doctor with that role before you restart the relays: it says what the role needs to add partitions")
+	}
+	return strings.Join(lines, "\n")
+}
+
+func useRoleFix(role string) string {
+	return "put the role " + pgx.Identifier{role}.Sanitize() + " into the database URL of every relay"
+}
+
+// deleteGrants returns the statements that let the connection's role delete the rows of each table, "" if it may.
+func (e Postgres) deleteGrants(cfg slot.Config) string {
+	var lines []string
+	for cfg, table := range e.each(cfg) {
+		if table.NoDelete {
+			lines = append(lines, "GRANT DELETE ON "+cfg.Table.SQL()+" TO "+pgx.Identifier{e.Role}.Sanitize()+";")
+		}
+	}
 	return strings.Join(lines, "\n")
 }
 
@@ -76,10 +102,13 @@ func streamSizeFix(s *stream.State) string {
 		return withheldLimit
 	}
 	held := human.Size(int64(min(s.Bytes, 1<<62)))
-	return strings.Join([]string{
+	lines := []string{
 		"a SIZE below what the stream holds (now " + held + ") deletes the oldest messages at once, read or not",
 		"as SIZE, choose twice what the stream will hold, such as 168GB for 7 days of 100 events/s of 1 KB (docs/sizing.md)",
 		"first make sure that max_file_store on every NATS server has room for SIZE beside the other streams' limits",
-		editStream(s, "--max-bytes SIZE --discard new"),
-	}, "\n")
+	}
+	if s.Replicas > 1 {
+		lines = append(lines, "also make sure that every one of them runs "+clusterVersion+" or later: doctor sees only the stream's leader")
+	}
+	return strings.Join(append(lines, editStream(s, "--max-bytes SIZE --discard new")), "\n")
 }

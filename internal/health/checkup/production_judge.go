@@ -2,6 +2,7 @@ package checkup
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/setup"
@@ -35,14 +36,19 @@ func (f checklistFacts) judgePostgres() (l finding.List) {
 	if pg == nil {
 		return nil
 	}
-	if pg.Superuser {
-		l.Add(finding.Fail, "role", finding.RoleSuperuser, pg.ownRoleFix(f.cfg),
-			"%s is a superuser: whoever gets relay's password can change every database of the server", pg.Role)
+	const risk = "whoever gets relay's password can change every database of the server"
+	switch {
+	case pg.Superuser:
+		l.Add(finding.Fail, "role", finding.RoleSuperuser, pg.ownRoleFix(f.cfg), "%s is a superuser: %s", pg.Role, risk)
+	case pg.SuperuserLeader != "":
+		l.Add(finding.Fail, "role", finding.RoleSuperuser, useRoleFix(pg.Role)+", and restart it",
+			"the leader has connected as the superuser %s: %s", pg.SuperuserLeader, risk)
 	}
 	if pg.MaxSlotWALKeepBytes == nil {
 		unlimited := pg.unlimitedWAL()
 		if pg.Provider == "" {
 			unlimited.Level = finding.Fail
+			unlimited.Fix += "\ndo the same on each standby"
 		} else { // some providers do not offer the setting
 			unlimited.Text += ". A scheduled statement can take the setting's place, which doctor cannot see"
 		}
@@ -59,7 +65,7 @@ func (f checklistFacts) judgePostgres() (l finding.List) {
 
 // judgeLeader judges the flags of relay run.
 func (f checklistFacts) judgeLeader() (l finding.List) {
-	const aboutRepair, aboutRetention = "automatic_repair", "row_retention"
+	const aboutRepair = "automatic_repair"
 	if f.leader == nil {
 		return nil
 	}
@@ -70,12 +76,26 @@ func (f checklistFacts) judgeLeader() (l finding.List) {
 			"the last leader lacked --on-slot-lost repair: if a failover or the limit on the WAL costs the slot, "+
 				"delivery stops until somebody runs relay repair")
 	}
-	if f.leader.Retention {
-		l.OK(aboutRetention, "the last leader had --retention")
-	} else {
-		l.Add(finding.Warn, aboutRetention, finding.RetentionOff, retentionFix,
+	return append(l, f.judgeRetention()...)
+}
+
+// judgeRetention judges whether the leader deletes old rows, and whether relay's role may.
+func (f checklistFacts) judgeRetention() (l finding.List) {
+	const about = "row_retention"
+	grants := ""
+	if f.pg != nil {
+		grants = f.pg.deleteGrants(f.cfg)
+	}
+	switch {
+	case !f.leader.Retention:
+		l.Add(finding.Warn, about, finding.RetentionOff, strings.TrimSpace(retentionFix+"\n"+grants),
 			"the last leader lacked --retention, so the outbox grows for ever, "+
 				"unless you have scheduled relay outbox prune, which doctor cannot see")
+	case grants != "":
+		l.Add(finding.Warn, about, finding.RetentionOff, "this lets relay delete the delivered rows that are older than --retention\n"+grants,
+			"the last leader had --retention, but %s may not delete rows, so the outbox grows for ever", f.pg.Role)
+	default:
+		l.OK(about, "the last leader had --retention")
 	}
 	return l
 }
@@ -87,7 +107,7 @@ func (f checklistFacts) judgeStream() (l finding.List) {
 		return nil
 	}
 	if replicatedOnOldServers(s) {
-		l.Add(finding.Fail, aboutNATSVersion, finding.NATSVersion, oldClusterFix(s), "%s", oldClusterText(s))
+		l.Add(finding.Fail, aboutClusterVersion, finding.NATSVersion, oldClusterFix(s), "%s", oldClusterText(s))
 	}
 	if s.MaxBytes <= 0 {
 		l.Add(finding.Fail, "limits", finding.StreamSizeUnlimited, streamSizeFix(s),
@@ -105,8 +125,15 @@ func (f checklistFacts) notChecked() []string {
 	parts := []string{
 		"the alerts",
 		"the consumers: their NATS permissions, their tables and the age of their ids",
-		"--yield-after, and that a second relay stands by with the leader's flags",
+		"--yield-after, TLS in the relays' own URLs, and that a second relay stands by with the leader's flags",
+		"the choices that this set-up may not need: ordered ids, partitions and a failover slot",
 		"max_file_store on the NATS servers, and the limits of their other streams",
+	}
+	if f.pg != nil && f.pg.Standbys > 0 {
+		parts = append(parts, "the settings of PostgreSQL's standbys")
+	}
+	if f.stream != nil && f.stream.Replicas > 1 {
+		parts = append(parts, "the version of each NATS server but the stream's leader")
 	}
 	if f.leader == nil {
 		parts = append(parts, "the leader's flags: no relay has led yet, or doctor could not read its record in relay_state")

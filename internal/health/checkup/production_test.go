@@ -1,6 +1,7 @@
 package checkup
 
 import (
+	"maps"
 	"strings"
 	"testing"
 
@@ -27,7 +28,9 @@ func TestChecklistWithholdsLimitsFromAnOldCluster(t *testing.T) {
 		for _, f := range (checklistFacts{stream: &c.stream}).judgeStream() {
 			edits[f.Code] = strings.Contains(f.Fix, "nats stream edit")
 		}
-		if edits[finding.StreamAgeUnlimited] != c.age || edits[finding.StreamSizeUnlimited] != c.size {
+		delete(edits, finding.NATSVersion)
+		want := map[finding.Code]bool{finding.StreamAgeUnlimited: c.age, finding.StreamSizeUnlimited: c.size}
+		if !maps.Equal(edits, want) {
 			t.Errorf("%s: these fixes edit the stream: %v", name, edits)
 		}
 	}
@@ -79,5 +82,17 @@ func TestChecklistKeepsOtherFindingsOnItsTopic(t *testing.T) {
 	}
 	if want := "warn limits, fail max_age, ok writers, fail limits"; strings.Join(got, ", ") != want {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// The application's own role may have the slot's name, and must not be given REPLICATION.
+func TestProposedRoleIsNamedForRelay(t *testing.T) {
+	t.Parallel()
+	for slotName, want := range map[string]string{
+		slot.DefaultSlot: "relay", "payments_relay": "payments_relay", "orders": "relay_orders", "public": "relay_public",
+	} {
+		if got := proposedRole(slot.Config{Slot: slotName}, "postgres"); got != want {
+			t.Errorf("slot %s: role %s, want %s", slotName, got, want)
+		}
 	}
 }
