@@ -30,10 +30,11 @@ type shop struct {
 	numbers     atomic.Int64
 	stopWriters func()
 
-	inboxURL     string // of the consumer's database
-	inbox        *pgxpool.Pool
-	pruneAge     time.Duration
-	stopConsumer func()
+	inboxURL      string // of the consumer's database
+	inboxOwnerURL string // likewise, for the owner of the inbox's tables
+	inbox         *pgxpool.Pool
+	pruneAge      time.Duration
+	stopConsumer  func()
 }
 
 // shopOrder is a row of orders, and the payload of its event. The numbers of one writer rise in commit order.
@@ -53,17 +54,19 @@ func (p *production) openShop() {
 	}
 	database := sandbox.DatabaseOn(p.t, pg)
 	role := sandbox.Name(p.t)
-	p.execAt(database, "CREATE ROLE "+role+" LOGIN", "GRANT CREATE ON SCHEMA public TO "+role)
+	p.execAt(database, "CREATE ROLE "+role+" LOGIN", "REVOKE CREATE ON SCHEMA public FROM PUBLIC")
 	p.must(pg.SetPassword(ctx, role, "secret"))
 	login, err := url.Parse(database)
 	p.must(err)
 	login.User = url.UserPassword(role, "secret")
 	p.inboxURL, p.inbox = login.String(), p.openPool(login.String())
-	p.setenv("CONSUMER_DATABASE_URL", p.inboxURL)
+	p.inboxOwnerURL = database
+	p.setenv("CONSUMER_DATABASE_URL", database)
 
 	ddl, _, _ := strings.Cut(p.next("relay outbox ddl"), "|")
-	_, err = p.inbox.Exec(ctx, p.succeeds(ddl)+"; CREATE TABLE shipments (order_id uuid NOT NULL)")
-	p.must(err)
+	tables := p.succeeds(ddl)
+	grant := strings.Replace(p.sqlBlock()[0], " TO shipping", " TO "+role, 1)
+	p.execAt(database, tables, grant, "CREATE TABLE shipments (order_id uuid NOT NULL); ALTER TABLE shipments OWNER TO "+role)
 	age := regexp.MustCompile("`PruneOlderThan`\\S* to (\\d+) days").FindStringSubmatch(p.rest)
 	if age == nil {
 		p.t.Fatal("the page names no age for pruning")

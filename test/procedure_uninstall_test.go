@@ -71,8 +71,7 @@ func (p *production) uninstall() {
 
 	tables := section(p.t, manualPage(p.t, "reference/inbox.md"), "Tables")
 	for _, name := range regexp.MustCompile("`(processed_events|inbox_\\w+)`").FindAllStringSubmatch(tables, -1) {
-		_, err := p.inbox.Exec(p.t.Context(), "DROP TABLE IF EXISTS "+name[1])
-		p.must(err)
+		p.execAt(p.inboxOwnerURL, "DROP TABLE IF EXISTS "+name[1])
 	}
 	p.asAdmin(p.sqlBlock()...)
 	reset := p.quoted("ALTER SYSTEM RESET")
