@@ -101,8 +101,10 @@ func play(t *testing.T, chaos string, s scripted) {
 
 func record(t *testing.T, chaos string, seed uint64) (r round) {
 	t.Helper()
-	file := filepath.Join(t.TempDir(), "record.json")
-	command := exec.CommandContext(t.Context(), chaos, "--consumers", "--lasting", file, "--seed", strconv.FormatUint(seed, 10))
+	folder := keptAfterFailure(t)
+	file := filepath.Join(folder, "record.json")
+	command := exec.CommandContext(t.Context(), chaos,
+		"--consumers", "--lasting", file, "--logs", folder, "--seed", strconv.FormatUint(seed, 10))
 	command.Dir = ".."
 	if output, err := command.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)
@@ -118,6 +120,25 @@ func record(t *testing.T, chaos string, seed uint64) (r round) {
 		t.Fatalf("the record proves nothing: %d events, %d minutes", len(r.Events), r.lastMinute())
 	}
 	return r
+}
+
+// keptAfterFailure returns a temporary folder that is removed only if the test passes.
+func keptAfterFailure(t *testing.T) string {
+	t.Helper()
+	folder, err := os.MkdirTemp("", "relay-silence-") //nolint:usetesting // t.TempDir is always removed
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log("the record and the log are in", folder)
+			return
+		}
+		if err := os.RemoveAll(folder); err != nil {
+			t.Error(err)
+		}
+	})
+	return folder
 }
 
 // The judge excuses only what the manual admits.

@@ -45,6 +45,7 @@ type market struct {
 
 	log      *os.File     // of all children, and of the faults
 	diary    *slog.Logger // writes to log
+	keepsLog bool         // also after a round without an error, because another program judges that round
 	absences absences
 	closers  []func() error
 }
@@ -169,6 +170,9 @@ func (m *market) close(result error) error {
 	}
 	if err := errors.Join(result, m.log.Close()); err != nil {
 		return fmt.Errorf("%w\nthe log is in %s", err, m.log.Name())
+	}
+	if m.keepsLog {
+		return nil
 	}
 	return os.Remove(m.log.Name())
 }

@@ -46,6 +46,7 @@ type lasting struct {
 // recordLasting plays the seed's fault, and writes to a file what Prometheus would have scraped, and what became of each
 // event. It does not judge that record: a test in deploy does, which has Prometheus's engine.
 func (m *market) recordLasting(ctx context.Context, opts options, out io.Writer) error {
+	m.keepsLog = true
 	l := &lasting{market: m, fault: drawLastingFault(opts.seed)}
 	_, _ = fmt.Fprintf(io.MultiWriter(out, m.log), "seed %d: %s\n", opts.seed, l.fault)
 	if err := l.open(ctx); err != nil {
@@ -109,17 +110,22 @@ func (l *lasting) open(ctx context.Context) error {
 			return err
 		}
 	}
-	return l.awaitConsumers(ctx)
+	if err := l.awaitConsumers(ctx); err != nil {
+		return err
+	}
+	// If two replicas create their JetStream consumer at once, a cluster can tell one of them that it does not exist.
+	return l.scaleUp(ctx, l.service(healthyService))
 }
 
 func (f lastingFault) services() []serviceKind {
 	kinds := []serviceKind{
-		{Name: faultyService, Replicas: 1, Hold: f.Hold, Partitions: f.Partitions, Fault: f.Handler},
-		{Name: healthyService, Replicas: 2, Hold: f.Hold, Partitions: f.Partitions, Fault: flaky},
-		{Name: newcomerService, Replicas: 1, Topics: []string{"refund"}, WithoutHistory: true},
+		{Name: faultyService, Hold: f.Hold, Partitions: f.Partitions, Fault: f.Handler},
+		{Name: healthyService, Hold: f.Hold, Partitions: f.Partitions, Fault: flaky},
+		{Name: newcomerService, Topics: []string{"refund"}, WithoutHistory: true},
 	}
 	for i := range kinds {
 		k := &kinds[i]
+		k.Replicas = 1
 		k.SpedUp = true
 		k.Concurrency = 4
 		k.AckWait = 4 * time.Second

@@ -12,7 +12,7 @@ const (
 	tooSlow        handlerFault = "is too slow" // for every event
 
 	// flaky is no fault: a healthy service has it, so that its inbox_held is seldom empty.
-	flaky handlerFault = "fails one call in three"
+	flaky handlerFault = "fails one call in five"
 )
 
 // consumerFault is what an operator does to the JetStream consumers of the faulty service.

@@ -17,8 +17,8 @@ const (
 	// A sequence counts the culprit's calls, because it keeps its value when the handler's transaction is rolled back.
 	culpritCalls = `CREATE SEQUENCE culprit_calls;`
 
-	// With this delay the faulty service handles a tenth of the orders, and still acks too often to count as stuck.
-	slowHandler = 4 * time.Second
+	// With this delay the faulty service handles a sixth of the orders, and still acks too often to count as stuck.
+	slowHandler = 6 * time.Second
 )
 
 // misbehave plays the replica's handler fault for an event.
@@ -27,7 +27,7 @@ func (r replica) misbehave(ctx context.Context, tx pgx.Tx, m inbox.Message) erro
 	case tooSlow:
 		return pause(ctx, slowHandler)
 	case flaky:
-		if oneIn(3) {
+		if oneIn(5) {
 			return errors.New("bad luck")
 		}
 	case hangs, fails, failsThenHangs:

@@ -15,20 +15,23 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// play begins the fault, and then lets the round pass, with orders, deployments and a refund.
+// play begins the fault, and then lets the round pass, with orders and disturbances.
 func (l *lasting) play(ctx context.Context) error {
 	if err := l.beginFault(ctx); err != nil {
 		return fmt.Errorf("begin the fault: %w", err)
 	}
 	l.diary.Info("the fault has begun")
 	end := time.Now().Add(lastingRound)
+	over := make(chan struct{})
 	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.Go(func() error { return l.order(ctx, end) })
-	tasks.Go(func() error { return l.deploy(ctx, end) })
-	if l.fault.healthy() { // beside a fault, the alerts of these disturbances could hide a silence
-		tasks.Go(func() error { return l.disturb(ctx) })
-	}
-	tasks.Go(func() error { return pause(ctx, time.Until(end)) })
+	tasks.Go(func() error { return l.order(ctx, over) })
+	tasks.Go(func() error {
+		defer close(over)
+		if err := l.disturb(ctx); err != nil {
+			return err
+		}
+		return pause(ctx, time.Until(end))
+	})
 	return tasks.Wait()
 }
 
@@ -116,52 +119,62 @@ func (f consumerFault) apply(ctx context.Context, s jetstream.Stream, config jet
 	return err
 }
 
-// order commits ten orders a second, of 50 aggregates, unless the round is quiet.
-func (l *lasting) order(ctx context.Context, end time.Time) error {
-	for n := 0; !l.fault.Quiet && time.Now().Before(end); n++ {
+// order commits four orders a second, of 50 aggregates, unless the round is quiet.
+func (l *lasting) order(ctx context.Context, over <-chan struct{}) error {
+	for n := 0; !l.fault.Quiet; n++ {
 		if err := l.commit(ctx, "order", strconv.Itoa(n%50), "{}"); err != nil {
 			return err
 		}
-		if err := pause(ctx, 100*time.Millisecond); err != nil {
-			return err
+		select {
+		case <-over:
+			return nil
+		case <-time.After(250 * time.Millisecond):
 		}
 	}
 	return nil
 }
 
-// deploy replaces the replicas of the healthy service every few minutes, and kills one of them each time.
-func (l *lasting) deploy(ctx context.Context, end time.Time) error {
-	const every = 3 * lastingMinute
+// disturbances returns what happens to a healthy installation in the round.
+func (l *lasting) disturbances() []func(context.Context) error {
 	s := l.service(healthyService)
-	for time.Until(end) > 2*every {
-		if err := pause(ctx, every); err != nil {
+	deploy := func(ctx context.Context) error { return l.roll(ctx, s) }
+	kill := func(ctx context.Context) error { return l.restart(ctx, s, 0) }
+	refund := func(ctx context.Context) error { return l.commit(ctx, "refund", "0", "{}") } // the newcomer's first event
+	switch {
+	case l.fault.NoRelay:
+		return nil
+	case l.fault.healthy():
+		return []func(context.Context) error{deploy, l.killStreamLeader, kill, l.rollRelays, refund}
+	}
+	return []func(context.Context) error{deploy, kill} // the alerts of the others could hide a silence
+}
+
+// disturb plays one disturbance after the other, and lets the healthy service catch up after each. They are not sped up,
+// so together they would keep that service from working for many minutes of the story.
+func (l *lasting) disturb(ctx context.Context) error {
+	for _, disturbance := range l.disturbances() {
+		if err := pause(ctx, 2*lastingMinute); err != nil {
 			return err
 		}
-		if err := l.roll(ctx, s); err != nil {
+		if err := disturbance(ctx); err != nil {
 			return err
 		}
-		if err := pause(ctx, every); err != nil {
-			return err
-		}
-		if err := l.restart(ctx, s, 0); err != nil {
+		if err := l.awaitHealthyService(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// disturb has a NATS election, then the newcomer's first event, and then a deployment of the relays.
-func (l *lasting) disturb(ctx context.Context) error {
-	refund := func(ctx context.Context) error { return l.commit(ctx, "refund", "0", "{}") }
-	for _, step := range []func(context.Context) error{l.killStreamLeader, refund, l.rollRelays} {
-		if err := pause(ctx, 5*lastingMinute); err != nil {
-			return err
-		}
-		if err := step(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
+// awaitHealthyService waits until the healthy service has handled the events that are committed by now.
+func (l *lasting) awaitHealthyService(ctx context.Context) error {
+	const caughtUp = `SELECT NOT EXISTS (SELECT id FROM outbox WHERE created_at <= $1
+		EXCEPT SELECT event_id FROM effects WHERE service = $2)`
+	now := time.Now()
+	return sandbox.Until(ctx, time.Minute, "the healthy service has caught up", func() (done bool, err error) {
+		err = l.db.QueryRow(ctx, caughtUp, now, healthyService).Scan(&done)
+		return done, errors.Join(err, pause(ctx, 100*time.Millisecond))
+	})
 }
 
 // killStreamLeader kills the NATS server that leads the stream, and starts it again once another one leads.
