@@ -1,10 +1,13 @@
 package test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -170,6 +173,40 @@ func (f *restorableNATS) start() {
 		f.t.Fatal(err)
 	}
 	f.w.Stream() // waits until the broker answers the test, too
+}
+
+// rewindAtRead makes the stream lose all messages, and issue their sequences again to another publisher, just before a
+// command asks for the message at one sequence.
+func (s *scene) rewindAtRead(sequence int) {
+	before := s.Stream().CachedInfo()
+	request := fmt.Appendf(nil, `{"seq":%d}`, sequence)
+	rewind := sync.OnceFunc(func() {
+		if err := refill(s.t.Context(), s.JS, before, s.Subject("other")); err != nil {
+			s.t.Error(err)
+		}
+	})
+	s.NATSProxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if m.ToServer && bytes.Equal(m.Body, request) {
+			rewind()
+		}
+		return sandbox.Forward
+	})
+}
+
+// refill creates a stream again, with as many messages as it had, and other ids.
+func refill(ctx context.Context, js jetstream.JetStream, before *jetstream.StreamInfo, subject string) error {
+	if err := js.DeleteStream(ctx, before.Config.Name); err != nil {
+		return err
+	}
+	if _, err := js.CreateStream(ctx, before.Config); err != nil {
+		return err
+	}
+	for i := range before.State.LastSeq {
+		if _, err := js.Publish(ctx, subject, nil, jetstream.WithMsgID(fmt.Sprint("other-", i))); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // remoteJetStream is a JetStream that relay and the consumer reach as a domain.
