@@ -70,11 +70,11 @@ func (b *Balance) settle(ctx context.Context, reader *stream.Reader, db *Databas
 	return b.redeliver(ctx, reader, db, toRedeliver)
 }
 
-// countPending finds the state of each pending message, given its record, and counts it. It returns the sequences of
-// the lost messages, and the rolled-back messages, as far as the options allow changing them.
+// countPending finds the state of each pending message, given its record, and counts it. It returns the lost
+// messages and the rolled-back ones, as far as the options allow changing them.
 func (b *Balance) countPending(
 	ctx context.Context, db *Database, records []Record, o Options,
-) (toRedeliver []uint64, toDiscard []*stream.Message, err error) {
+) (toRedeliver []stream.Message, toDiscard []*stream.Message, err error) {
 	// The horizon is read only if a message needs it, and after the records, since Prune raises it before it deletes.
 	horizon := sync.OnceValues(func() (*Horizon, error) { return b.horizon(ctx, db, o) })
 	for i, record := range records {
@@ -101,7 +101,7 @@ func (b *Balance) countPending(
 		}
 		b.count(db, m, state, reach, transaction)
 		if state == Lost && o.mayChange(m) {
-			toRedeliver = append(toRedeliver, m.Sequence)
+			toRedeliver = append(toRedeliver, *m)
 		}
 		if state == RolledBack && o.mayChange(m) {
 			toDiscard = append(toDiscard, m)

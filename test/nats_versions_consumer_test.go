@@ -1,0 +1,134 @@
+package test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/app"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// A power loss takes the stream's last four messages, and spares the consumer's position. Before NATS 2.14 the consumer
+// then skips the new events that get those sequences. verify finds them, and redeliver gives them their effects.
+func TestConsumerAheadOfItsStream(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for _, binary := range append(sandbox.NATSBinaries(), "") {
+		t.Run(natsName(binary), func(t *testing.T) {
+			t.Parallel()
+			store := t.TempDir()
+			broker, err := sandbox.StartNATSProcess(t.Context(), sandbox.NATSConfig{Binary: binary, StoreDir: store})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { broker.Close() })
+			s := newScene(t, harness.Config{NATSURL: broker.URL(), NATSAddr: broker.Addr()})
+			skipped := 4
+			if s.NC.ConnectedServerVersion() >= "2.14" {
+				skipped = 0
+			}
+			messages := filepath.Join(store, "jetstream", "$G", "streams", s.StreamName, "msgs")
+			synced := filepath.Join(t.TempDir(), "msgs")
+
+			s.deliverAndHandle(3)
+			s.whileStopped(broker, func() { s.must(os.CopyFS(synced, os.DirFS(messages))) })
+			s.deliverAndHandle(4)
+			s.whileStopped(broker, func() {
+				s.must(os.RemoveAll(messages))
+				s.must(os.CopyFS(messages, os.DirFS(synced)))
+			})
+			s.deliverAndHandle(6)
+			if got, want := s.text(`SELECT count(*) FROM processed_events`), fmt.Sprint(s.written-skipped); got != want {
+				t.Fatalf("the consumer has handled %s events, want %s", got, want)
+			}
+
+			report := answer(s.World, "verify", "--json", "--inbox-url", s.Database)
+			says(t, "verify", strings.Join(strings.Fields(report), ""), fmt.Sprintf(`"lost":%d,`, skipped))
+			if code, output := s.redeliver(); code != 0 {
+				t.Fatalf("redeliver: exit %d\n%s", code, output)
+			}
+			defer s.serve()()
+			s.await(`NOT EXISTS (SELECT FROM inbox_dead) AND (SELECT count(*) FROM processed_events) = $1`, s.written)
+		})
+	}
+}
+
+// redeliver reads a lost event a second time, for its payload. It must not hand the consumer whatever has that sequence
+// by then, and count the lost event as redelivered.
+func TestRewindDuringRedeliverCopiesNoOtherEvent(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{})
+	s.deliverAndHandle(3)
+	s.Exec(`DELETE FROM processed_events WHERE event_id = $1`, eventID(2))
+	s.rewindAtRead(2)
+
+	code, output := s.redeliver()
+	if dead := s.text(`SELECT count(*) FROM inbox_dead`); code != 1 || dead != "0" {
+		t.Fatalf("redeliver: exit %d with %s copies, want 1 with none\n%s", code, dead, output)
+	}
+	says(t, "redeliver", output, "has gone back")
+}
+
+// serve runs the service "shipping" on the scene's database. It has one event in flight, as NATS 2.10 requires.
+func (s *scene) serve() (stop func()) {
+	service := inbox.Service{
+		Name: "shipping", Stream: s.StreamName, DatabaseURL: s.Database, NATSURL: s.NC.Opts.Servers[0],
+		Handle:            func(context.Context, pgx.Tx, inbox.Message) error { return nil },
+		ConfigureConsumer: func(c *jetstream.ConsumerConfig) { c.MaxAckPending = 1 },
+		Config:            inbox.Config{Log: sandbox.Logger(s.t)},
+	}
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var serving sync.WaitGroup
+	serving.Go(func() {
+		if err := inbox.Serve(ctx, service); err != nil {
+			s.t.Error(err)
+		}
+	})
+	return func() {
+		cancel()
+		serving.Wait()
+	}
+}
+
+// deliverAndHandle delivers n events, and runs the service until it has acked the last one. Nothing runs afterwards.
+func (s *scene) deliverAndHandle(n int) {
+	s.t.Helper()
+	s.deliver(n)
+	s.stop()
+	defer s.serve()()
+	last := s.lastSequence()
+	sandbox.WaitFor(s.t, harness.Limit, "the service acks the last event", func() (bool, error) {
+		consumer, err := s.JS.Consumer(s.t.Context(), s.StreamName, "shipping")
+		return err == nil && consumer.CachedInfo().AckFloor.Stream == last, err
+	})
+}
+
+func (s *scene) whileStopped(broker *sandbox.NATSProcess, do func()) {
+	s.t.Helper()
+	s.must(broker.Stop(s.t.Context()))
+	do()
+	s.must(broker.Start(s.t.Context()))
+	s.Stream() // waits until the broker answers the test, too
+}
+
+// redeliver runs relay inbox redeliver for the service, and returns its exit code and all that it prints.
+func (s *scene) redeliver() (code int, output string) {
+	var printed bytes.Buffer
+	code = app.Run(s.Context(), []string{
+		"relay", "inbox", "redeliver", "--consumer=shipping", "--pruned-before=never", "--inbox-url", s.Database,
+		"--nats-url", "nats://" + s.NATSProxy.Addr(), "--stream", s.StreamName,
+	}, &printed, &printed, nil)
+	return code, printed.String()
+}
