@@ -100,6 +100,14 @@ func natsRelease(t *testing.T, binary string) string {
 	return string(release)
 }
 
+// natsBinariesOf returns the older servers whose version begins with a prefix.
+func natsBinariesOf(t *testing.T, prefix string) []string {
+	t.Helper()
+	return slices.DeleteFunc(sandbox.NATSBinaries(), func(binary string) bool {
+		return !strings.Contains(natsRelease(t, binary), prefix)
+	})
+}
+
 func natsName(binary string) string {
 	if binary == "" {
 		return "embedded"
@@ -149,9 +157,7 @@ func (s *scene) editBetweenRestarts(broker *sandbox.NATSProcess) {
 func TestRefusedIDOnOlderClusters(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	binaries := slices.DeleteFunc(sandbox.NATSBinaries(), func(binary string) bool {
-		return !strings.Contains(natsRelease(t, binary), "v2.11.")
-	})
+	binaries := natsBinariesOf(t, "v2.11.")
 	if len(binaries) == 0 {
 		t.Skip("RELAY_TEST_NATS_SERVERS names no NATS 2.11")
 	}
