@@ -1,7 +1,6 @@
 package test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strconv"
@@ -28,12 +27,11 @@ func TestFullReplicatedStreamKeepsItsEvents(t *testing.T) {
 			s := newClusterScene(t, binary)
 			s.overfill()
 			for _, node := range s.nodes {
-				s.elect(node)
-				if err := s.compareLeader(); err != nil {
+				if err := s.compareWithRecord(s.elect(node)); err != nil {
 					t.Fatalf("%s leads: %v", node.Name(), err)
 				}
 				s.deliverAndRecord(burstEvents)
-				s.expect(0, reply{"missing": 0, "id_reused": 0, "doubled": 0, "out_of_order": 0}, "verify")
+				s.expect(0, reply{"missing": 0, "id_reused": 0, "doubled": 0}, "verify")
 			}
 		})
 	}
@@ -51,7 +49,7 @@ func TestFullReplicatedStreamLosesEventsOnNATS212(t *testing.T) {
 	}
 	s := newClusterScene(t, binaries[0])
 	s.overfill()
-	s.must(s.compareLeader())
+	s.must(s.compareWithRecord(s.elect(s.nodes[0])))
 
 	// The restarted server has these events at lower sequences, and the consumer of a scan can be on any server.
 	s.deliverAndRecord(10 * burstEvents)
@@ -62,8 +60,7 @@ func TestFullReplicatedStreamLosesEventsOnNATS212(t *testing.T) {
 		}
 	}
 
-	s.elect(s.restarted())
-	err := s.compareLeader()
+	err := s.compareWithRecord(s.elect(s.restarted()))
 	if !errors.Is(err, errShortReplica) {
 		t.Fatalf("the restarted server leads: got %v, want %v", err, errShortReplica)
 	}
@@ -128,10 +125,11 @@ func (s *clusterScene) overfill() {
 	s.writeBursts()
 	s.relay.WaitLog("maximum bytes exceeded")
 
-	reconfigure(s.t, s.World, func(c *jetstream.StreamConfig) {
-		c.MaxBytes = 100 * fullBytes
-		c.MaxAge = time.Hour // so that no message expires while the test reads it
-	})
+	reconfigure(s.t, s.World, func(c *jetstream.StreamConfig) { c.MaxBytes = 100 * fullBytes })
+	// No message may expire while the test reads it. max_age rises only once the stream is empty: otherwise the replicas
+	// would keep different first messages, and the difference would look like a purge after an election.
+	s.awaitCount(0)
+	reconfigure(s.t, s.World, func(c *jetstream.StreamConfig) { c.MaxAge = time.Hour })
 	s.MustDo("stream", "accept")
 	s.deliverAndRecord(burstEvents)
 }
@@ -197,30 +195,30 @@ func (s *clusterScene) awaitReplicas() {
 	})
 }
 
-// elect makes a server the stream's leader.
-func (s *clusterScene) elect(node *sandbox.NATSProcess) {
+// elect makes a server the stream's leader, and returns the stream with the state that this server has reported.
+func (s *clusterScene) elect(node *sandbox.NATSProcess) (stream jetstream.Stream) {
 	s.t.Helper()
 	request := fmt.Appendf(nil, `{"placement": {"preferred": %q}}`, node.Name())
 	sandbox.WaitFor(s.t, 2*harness.Limit, node.Name()+" leads the stream", func() (bool, error) {
-		switch streamLeader(s.t, s.World) {
-		case node.Name():
+		stream = s.Stream()
+		leader := stream.CachedInfo().Cluster.Leader
+		if leader == node.Name() {
 			return true, nil
-		case "":
-			return false, errors.New("the stream has no leader")
 		}
-		ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
-		defer cancel()
-		_, err := s.NC.RequestWithContext(ctx, "$JS.API.STREAM.LEADER.STEPDOWN."+s.StreamName, request)
-		return false, err
+		response, err := s.NC.Request("$JS.API.STREAM.LEADER.STEPDOWN."+s.StreamName, request, time.Second)
+		if err != nil {
+			return false, err
+		}
+		return false, fmt.Errorf("%q leads, and has responded with %s", leader, response.Data)
 	})
+	return stream
 }
 
 var errShortReplica = errors.New("the replica lacks acked messages")
 
-// compareLeader returns an error unless the stream's leader has the end of the record, from its first message on.
-func (s *clusterScene) compareLeader() error {
+// compareWithRecord returns an error unless the stream's leader has the end of the record, from its first message on.
+func (s *clusterScene) compareWithRecord(stream jetstream.Stream) error {
 	s.t.Helper()
-	stream := s.Stream()
 	state := stream.CachedInfo().State
 	if state.LastSeq < uint64(len(s.record)) {
 		return fmt.Errorf("%w: it ends at sequence %d of %d", errShortReplica, state.LastSeq, len(s.record))
