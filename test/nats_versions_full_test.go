@@ -31,7 +31,7 @@ func TestFullReplicatedStreamKeepsItsEvents(t *testing.T) {
 					t.Fatalf("%s leads: %v", node.Name(), err)
 				}
 				s.deliverAndRecord(burstEvents)
-				s.expect(0, reply{"missing": 0, "id_reused": 0, "doubled": 0}, "verify")
+				s.MustDo("verify")
 			}
 		})
 	}
@@ -126,9 +126,11 @@ func (s *clusterScene) overfill() {
 	s.relay.WaitLog("maximum bytes exceeded")
 
 	reconfigure(s.t, s.World, func(c *jetstream.StreamConfig) { c.MaxBytes = 100 * fullBytes })
-	// No message may expire while the test reads it. max_age rises only once the stream is empty: otherwise the replicas
-	// would keep different first messages, and the difference would look like a purge after an election.
+	// No message may expire while the test reads it. max_age rises only once every replica is empty: otherwise they
+	// would keep different first messages, which looks like a purge after an election. Only the leader reports its
+	// count, so the followers' timers get another whole period.
 	s.awaitCount(0)
+	s.awaitAge(fullAge)
 	reconfigure(s.t, s.World, func(c *jetstream.StreamConfig) { c.MaxAge = time.Hour })
 	s.MustDo("stream", "accept")
 	s.deliverAndRecord(burstEvents)
