@@ -52,7 +52,7 @@
 // These test relay in other ways:
 //
 //	sim        the delivery loop against models of both servers, in simulated time
-//	chaos      random faults on real servers, for relays or for consumers, and routine work without faults
+//	chaos      random faults on real servers, for relays or for consumers, routine work, and the lasting faults that deploy judges
 //	oracle     verify, status, repair and prune against an independent record
 //	careless   an application and an operator that make mistakes, against an independent record
 //	failover   Patroni clusters under load

@@ -1,6 +1,6 @@
 # CI runs a few fixed seeds of test/oracle. This runs new ones each night: 40 cover every pair of set-up values. With --short-path,
 # relay treats every table as a large one, as it does in production. With --migrations, it must give way to ALTER TABLE.
-# test/careless and test/chaos get new seeds here, too.
+# test/careless, test/chaos and the test of the alerts get new seeds here, too.
 name: oracle
 
 on:
@@ -75,6 +75,15 @@ jobs:
       - name: The log of the failed round
         if: failure()
         run: cat "$RUNNER_TEMP"/logs/chaos-consumers-*[0-9].log
+
+  alerts:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      - uses: ./.github/actions/go
+      # A round is named for its seed, which -seed repeats.
+      - run: go -C deploy test -run TestNoEventIsLateInSilence -v -timeout 50m -duration 30m
 
   faults:
     runs-on: ubuntu-24.04
