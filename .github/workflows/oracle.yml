@@ -84,6 +84,9 @@ jobs:
       - uses: ./.github/actions/go
       # A round is named for its seed, which -seed repeats.
       - run: go -C deploy test -run TestNoEventIsLateInSilence -v -timeout 50m -duration 30m
+      - name: The logs of the failed rounds
+        if: failure()
+        run: cat /tmp/relay-silence-*/chaos-consumers-*[0-9].log
 
   faults:
     runs-on: ubuntu-24.04

@@ -30,7 +30,7 @@ func (l *lasting) play(ctx context.Context) error {
 		if err := l.disturb(ctx); err != nil {
 			return err
 		}
-		return pause(ctx, time.Until(end))
+		return pause(ctx, max(time.Until(end), 5*lastingMinute)) // the last disturbance must reach the record, too
 	})
 	return tasks.Wait()
 }

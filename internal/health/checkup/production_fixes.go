@@ -29,7 +29,7 @@ func proposedRole(cfg slot.Config, superuser string) string {
 	if name == slot.DefaultSlot {
 		name = "relay"
 	}
-	if !strings.HasSuffix(name, "relay") {
+	if !strings.Contains(name, "relay") {
 		name = "relay_" + name
 	}
 	if name == superuser {

@@ -41,7 +41,7 @@ func (f checklistFacts) judgePostgres() (l finding.List) {
 	case pg.Superuser:
 		l.Add(finding.Fail, "role", finding.RoleSuperuser, pg.ownRoleFix(f.cfg), "%s is a superuser: %s", pg.Role, risk)
 	case pg.SuperuserLeader != "":
-		l.Add(finding.Fail, "role", finding.RoleSuperuser, useRoleFix(pg.Role)+", and restart it",
+		l.Add(finding.Fail, "role", finding.RoleSuperuser, "if "+pg.Role+" is relay's own role, "+useRoleFix(pg.Role)+", and restart it",
 			"the leader has connected as the superuser %s: %s", pg.SuperuserLeader, risk)
 	}
 	if pg.MaxSlotWALKeepBytes == nil {
@@ -93,7 +93,7 @@ func (f checklistFacts) judgeRetention() (l finding.List) {
 				"unless you have scheduled relay outbox prune, which doctor cannot see")
 	case grants != "":
 		l.Add(finding.Warn, about, finding.RetentionOff, "this lets relay delete the delivered rows that are older than --retention\n"+grants,
-			"the last leader had --retention, but %s may not delete rows, so the outbox grows for ever", f.pg.Role)
+			"the last leader had --retention, but %s may not delete rows: if that is relay's role, the outbox grows for ever", f.pg.Role)
 	default:
 		l.OK(about, "the last leader had --retention")
 	}

@@ -89,7 +89,8 @@ func TestChecklistKeepsOtherFindingsOnItsTopic(t *testing.T) {
 func TestProposedRoleIsNamedForRelay(t *testing.T) {
 	t.Parallel()
 	for slotName, want := range map[string]string{
-		slot.DefaultSlot: "relay", "payments_relay": "payments_relay", "orders": "relay_orders", "public": "relay_public",
+		slot.DefaultSlot: "relay", "payments_relay": "payments_relay", "relay_orders": "relay_orders",
+		"orders": "relay_orders", "public": "relay_public",
 	} {
 		if got := proposedRole(slot.Config{Slot: slotName}, "postgres"); got != want {
 			t.Errorf("slot %s: role %s, want %s", slotName, got, want)
