@@ -207,6 +207,9 @@ func (s *service) poolerFault(err error) bool {
 // during the attempt. If it was not, the event is the cause: by a deadline of its handler, or by what it does to the
 // server.
 func (r *runner) awaitDatabase(ctx context.Context, lost *lostError, since time.Time) (unreachable bool) {
+	if lost.answered { // a question would need another connection, and the lack of one would look like an outage
+		return false
+	}
 	r.outage.Lock()
 	defer r.outage.Unlock()
 	pauses := newPauses(serverFirstPause, databaseMaxPause)

@@ -301,6 +301,19 @@ func (m *consumerWorld) exec(statement string, args ...any) {
 	m.must(err)
 }
 
+// openTransaction runs a statement in a transaction on a connection of its own, and leaves that transaction open.
+func (m *consumerWorld) openTransaction(statement string, args ...any) pgx.Tx {
+	m.t.Helper()
+	conn, err := pgx.ConnectConfig(m.t.Context(), m.pool.Config().ConnConfig)
+	m.must(err)
+	m.t.Cleanup(func() { _ = conn.Close(context.WithoutCancel(m.t.Context())) })
+	tx, err := conn.Begin(m.t.Context())
+	m.must(err)
+	_, err = tx.Exec(m.t.Context(), statement, args...)
+	m.must(err)
+	return tx
+}
+
 // until waits until a condition in SQL holds.
 func (m *consumerWorld) until(condition string) {
 	m.t.Helper()

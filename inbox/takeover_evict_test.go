@@ -33,7 +33,7 @@ func hanging(t *testing.T) (handle func(context.Context, pgx.Tx, Message) error,
 	}, calls, sync.OnceFunc(func() { close(released) })
 }
 
-func waitCalls(t *testing.T, calls *atomic.Int64, n int64) {
+func waitCalls(t testing.TB, calls *atomic.Int64, n int64) {
 	t.Helper()
 	sandbox.WaitFor(t, limit, "the handlers have begun", func() (bool, error) { return calls.Load() >= n, nil })
 }

@@ -16,8 +16,9 @@ import (
 // an earlier handler has changed its settings. It is also the error of every commit that is in doubt.
 type lostError struct {
 	error
-	begun  bool      // a transaction had begun, so the event may be the cause
-	server time.Time // on which it had
+	begun    bool      // a transaction had begun, so the event may be the cause
+	server   time.Time // on which it had
+	answered bool      // PostgreSQL itself has answered the commit, so there was no outage
 }
 
 func (e *lostError) Unwrap() error { return e.error }
@@ -123,7 +124,7 @@ func complete(ctx context.Context, tx pgx.Tx, opening *pgx.Batch, do func(pgx.Tx
 	}
 	err := tx.Commit(ctx)
 	if commitInDoubt(err) {
-		return &lostError{error: err, begun: true}
+		return &lostError{error: err, begun: true, answered: answeredByPostgres(err)}
 	}
 	return err
 }
@@ -133,6 +134,16 @@ func complete(ctx context.Context, tx pgx.Tx, opening *pgx.Batch, do func(pgx.Tx
 // PostgreSQL raises a cancel request that it has held back during the commit as an ordinary error.
 func commitInDoubt(err error) bool {
 	return err != nil && !errors.Is(err, pgx.ErrTxCommitRollback)
+}
+
+// answeredByPostgres reports whether the error of a commit comes from a session of PostgreSQL that goes on. The SQLSTATE
+// cannot tell, because a deferred trigger can raise any. But PgBouncer omits the unlocalized severity from its own
+// errors, and that of a shutdown is FATAL.
+//
+// This holds only for a commit. The other statements get the same severity from a server that has become read-only.
+func answeredByPostgres(err error) bool {
+	answer, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && answer.SeverityUnlocalized == "ERROR"
 }
 
 // abort rolls back after err. It returns err, as a *lostError if the connection is closed. begun tells whether the

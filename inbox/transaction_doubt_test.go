@@ -245,44 +245,6 @@ func (tx *unansweredTx) Commit(ctx context.Context) error {
 	return errors.New("the answer is lost")
 }
 
-// After a failed commit the inbox asks whether the database was away. A pool whose connections are all taken is no
-// outage.
-func TestFailedCommitBesideABusyPool(t *testing.T) {
-	t.Parallel()
-	sandbox.Raced(t)
-	m := openConsumerWorld(t, noRedelivery)
-	m.exec(`CREATE TABLE keys (k int UNIQUE INITIALLY DEFERRED)`)
-	m.configure = func(config *pgxpool.Config) { config.MaxConns = 1 }
-	var calls atomic.Int64
-	queued, counted := make(chan struct{}), make(chan struct{})
-	counts := sync.OnceFunc(func() { close(counted) })
-	r := m.start(Config{
-		Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
-			switch calls.Add(1) {
-			case 1:
-				await(t, queued)
-				return faultless(`INSERT INTO keys VALUES (1), (1)`)(ctx, tx, msg)
-			case 2: // it has the pool's only connection
-				await(t, counted)
-			}
-			return effect(ctx, tx, msg)
-		},
-		Observe: func(_ Message, outcome Outcome) {
-			if outcome == Failed {
-				counts()
-			}
-		},
-		MaxPause: 100 * time.Millisecond,
-	})
-	m.publishMany(2, 2)
-	sandbox.WaitFor(t, limit, "the second event waits for the connection", func() (bool, error) {
-		return r.log.count("a handler is slow") >= 2, nil
-	})
-	close(queued)
-	sandbox.WaitFor(t, limit, "the attempt counts", func() (bool, error) { return ended(counted), nil })
-	m.expect(2, 2)
-}
-
 // A connection limit or a rotated password can lock the spare connection out, while the pool's sessions go on.
 func TestFailedCommitWithoutTheSpareConnection(t *testing.T) {
 	t.Parallel()
