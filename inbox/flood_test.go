@@ -1,11 +1,17 @@
 package inbox
 
 import (
+	"context"
+	"errors"
 	"regexp"
 	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // Each event fails three times. The log has few lines, which name the first event and account for every attempt.
@@ -38,5 +44,55 @@ func TestFailingDependencyCausesFewLines(t *testing.T) {
 	}
 	if accounted != events*attempts || observed.Load() != events*attempts {
 		t.Errorf("of %d attempts, the log accounts for %d, and Observe has seen %d", events*attempts, accounted, observed.Load())
+	}
+}
+
+// A summary comes up to a minute after its latest line, and must not announce an attempt for an event that is done.
+func TestSummaryAnnouncesNoAttemptOfAFinishedEvent(t *testing.T) {
+	t.Parallel()
+	const failures = firstLines + 2
+	for name, c := range map[string]struct {
+		hold    bool
+		then    error // the result of the attempt after the failures
+		outcome Outcome
+		want    string
+	}{
+		"handled":           {outcome: Handled, want: "an event failed"},
+		"held, and handled": {hold: true, outcome: Handled, want: "an event failed"},
+		"dead":              {then: ErrPermanent, outcome: DeadLettered, want: "an event failed"},
+		"still failing":     {then: errors.New("out of stock"), outcome: Failed, want: "an event failed, trying again"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			sandbox.LongExcept(t, "handled", "still failing")
+			m := openConsumerWorld(t, noRedelivery)
+			var calls, reached atomic.Int64
+			r := m.start(Config{
+				Hold: c.hold, Attempts: 1000, FirstPause: time.Millisecond,
+				Handle: func(_ context.Context, _ pgx.Tx, msg Message) error {
+					switch {
+					case msg.ID != "e0":
+						return nil
+					case calls.Add(1) <= failures:
+						return errors.New("out of stock")
+					}
+					return c.then
+				},
+				Observe: func(_ Message, outcome Outcome) {
+					if outcome == c.outcome && calls.Load() > failures {
+						reached.Add(1)
+					}
+				},
+			})
+			m.publishNumbered(0, 2)
+			waitCalls(t, &reached, 1)
+			m.publishNumbered(1, 2) // the success of another event says nothing about the first
+			m.until(`EXISTS (SELECT FROM processed_events WHERE event_id = 'e1')`)
+			m.must(r.stop())
+			summary := regexp.MustCompile(`msg="([^"]*)".*out of stock.* times=`).FindStringSubmatch(r.log.String())
+			if summary == nil || summary[1] != c.want {
+				t.Errorf("the summary is %q, want the message %q", summary, c.want)
+			}
+		})
 	}
 }

@@ -19,6 +19,7 @@ const (
 // succeeded reports and acks events whose transaction has committed (I16).
 func (r *runner) succeeded(ctx context.Context, batch ...*delivery) {
 	for _, d := range batch {
+		r.repeats.finish(d.ID)
 		switch {
 		case d.handled:
 			r.Observe(d.Message, Handled)

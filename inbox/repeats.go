@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"sync"
 	"time"
 )
@@ -29,10 +30,17 @@ type lineKind struct {
 
 // lineRun counts the lines of one kind. It begins with the first line, and ends after a period without an omitted one.
 type lineRun struct {
-	logged  int             // at their own level
-	omitted int             // since the last summary
-	latest  func(times int) // logs the latest omitted line as a summary
+	logged  int // at their own level
+	omitted int // since the last summary
+	latest  omittedLine
 	timer   *time.Timer
+}
+
+// omittedLine is a line that may be logged later, as a summary.
+type omittedLine struct {
+	record  slog.Record
+	eventID string // "" if the line is not about an event
+	log     func(slog.Record)
 }
 
 // repeats sums up repeated lines of the log. Its zero value is ready, and it is safe for concurrent use.
@@ -42,8 +50,25 @@ type repeats struct {
 }
 
 // of returns a logger whose repeated lines are summed up.
-func (r *repeats) of(log *slog.Logger, cause string) *slog.Logger {
-	return slog.New(repeatHandler{Handler: log.Handler(), repeats: r, cause: cause, pace: pace{firstLines, summaryEvery}})
+func (r *repeats) of(log *slog.Logger, cause string) *slog.Logger { return r.ofEvent(log, cause, "") }
+
+// ofEvent is of for the lines about one event; see finish.
+func (r *repeats) ofEvent(log *slog.Logger, cause, eventID string) *slog.Logger {
+	return slog.New(repeatHandler{
+		Handler: log.Handler(), repeats: r, cause: cause, eventID: eventID, pace: pace{firstLines, summaryEvery},
+	})
+}
+
+// finish notes that an event is processed or dead. An outstanding summary that names the event then no longer announces
+// another attempt.
+func (r *repeats) finish(eventID string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, run := range r.runs {
+		if line := &run.latest; line.eventID != "" && line.eventID == eventID {
+			line.record.Message = strings.TrimSuffix(line.record.Message, ", trying again")
+		}
+	}
 }
 
 // hourly returns a logger for a line that may be normal for a service. The log gets it once, and then one summary an
@@ -52,9 +77,9 @@ func (r *repeats) hourly(log *slog.Logger) *slog.Logger {
 	return slog.New(repeatHandler{Handler: log.Handler(), repeats: r, pace: pace{firstLines: 1, summaryEvery: time.Hour}})
 }
 
-// omits counts a line, and reports whether to omit it, as it does after the first few of a kind. For an omitted line it
-// keeps asSummary: the latest one is called at the end of the period, with the number of omitted lines.
-func (r *repeats) omits(kind lineKind, asSummary func(times int)) bool {
+// omits counts a line, and reports whether to omit it, as it does after the first few of a kind. The latest omitted
+// line is logged at the end of the period, with the number of omitted lines.
+func (r *repeats) omits(kind lineKind, line omittedLine) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run := r.runs[kind]
@@ -70,7 +95,7 @@ func (r *repeats) omits(kind lineKind, asSummary func(times int)) bool {
 		return false
 	}
 	run.omitted++
-	run.latest = asSummary
+	run.latest = line
 	return true
 }
 
@@ -102,7 +127,9 @@ func (r *repeats) flush() {
 }
 
 func (run *lineRun) sumUp() {
-	run.latest(run.omitted)
+	summary := run.latest.record
+	summary.AddAttrs(slog.Int("times", run.omitted))
+	run.latest.log(summary)
 	run.omitted = 0
 }
 
@@ -111,18 +138,17 @@ type repeatHandler struct {
 	slog.Handler
 	repeats *repeats
 	cause   string
+	eventID string
 	pace    pace
 }
 
 // Handle passes a line on, at the level DEBUG if it repeats too often. Such a line may be logged once more later, at
 // its own level, as the summary of the repetitions.
 func (h repeatHandler) Handle(ctx context.Context, line slog.Record) error {
-	summary := line.Clone()
-	asSummary := func(times int) {
-		summary.AddAttrs(slog.Int("times", times))
+	log := func(summary slog.Record) {
 		_ = h.Handler.Handle(ctx, summary) // slog.Logger ignores this error, too
 	}
-	if h.repeats.omits(lineKind{line.Message, h.cause, h.pace}, asSummary) {
+	if h.repeats.omits(lineKind{line.Message, h.cause, h.pace}, omittedLine{line.Clone(), h.eventID, log}) {
 		line.Level = slog.LevelDebug
 	}
 	if !h.Enabled(ctx, line.Level) {

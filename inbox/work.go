@@ -193,6 +193,7 @@ func (r *runner) setAside(ctx context.Context, d *delivery, reason error) bool {
 		return false
 	}
 	if outcome == Duplicate {
+		r.repeats.finish(d.ID)
 		r.Observe(d.Message, Duplicate)
 		r.ack(ctx, []*delivery{d})
 		r.lanes.done(d)
@@ -204,6 +205,7 @@ func (r *runner) setAside(ctx context.Context, d *delivery, reason error) bool {
 
 // finishDead reports an event that is in inbox_dead, also to JetStream, and lets its lane go on.
 func (r *runner) finishDead(d *delivery, reason error) {
+	r.repeats.finish(d.ID)
 	r.Observe(d.Message, DeadLettered)
 	d.terminate(reason)
 	r.failureLog(d, reason).Error("an event failed for good: it is in inbox_dead", "reason", reason, "attempts", d.attempts)
@@ -240,7 +242,7 @@ func (r *runner) failureLog(d *delivery, reason error) *slog.Logger {
 	case errors.As(reason, new(*committedError)):
 		cause = "committed"
 	}
-	return r.repeats.of(withAggregate(r.eventLog(d), d.AggregateID), cause)
+	return r.repeats.ofEvent(withAggregate(r.eventLog(d), d.AggregateID), cause, d.ID)
 }
 
 // withAggregate adds an event's aggregate, if it has one, to the lines about its failure.
