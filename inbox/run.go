@@ -113,7 +113,7 @@ func (s *service) openSources(ctx context.Context) error {
 		consumers = []jetstream.Consumer{s.Consumer}
 	}
 	for _, consumer := range consumers {
-		info, err := consumer.Info(ctx)
+		info, err := untilKnown(ctx, consumer.Info)
 		if err != nil {
 			return fmt.Errorf("ask for the consumer: %w", err)
 		}

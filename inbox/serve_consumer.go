@@ -156,13 +156,14 @@ func ensureConsumer(
 func findOrCreateConsumer(
 	ctx context.Context, stream jetstream.Stream, want jetstream.ConsumerConfig, log *slog.Logger,
 ) (jetstream.Consumer, error) {
-	consumer, err := stream.Consumer(ctx, want.Durable)
+	find := func(ctx context.Context) (jetstream.Consumer, error) { return stream.Consumer(ctx, want.Durable) }
+	consumer, err := find(ctx)
 	if !errors.Is(err, jetstream.ErrConsumerNotFound) {
 		return consumer, err
 	}
 	consumer, err = stream.CreateConsumer(ctx, deferFilter(want, stream.CachedInfo().State))
 	if errors.Is(err, jetstream.ErrConsumerExists) { // a replica with other settings was faster
-		return stream.Consumer(ctx, want.Durable)
+		return untilKnown(ctx, find)
 	}
 	if err != nil {
 		return nil, err
