@@ -80,7 +80,8 @@ type Config struct {
 
 	// Attempts is how many attempts may fail before an event is dead, and, without Hold, the next one of its aggregate
 	// is handled; 0: 20, which take ten minutes with the default pauses. An attempt while the database is unreachable
-	// or read-only does not count.
+	// or read-only does not count. Each earlier delivery counts as one, even if a stop or a handover has ended it, but
+	// those leave the event at least two attempts, if Attempts allows two.
 	Attempts   int
 	FirstPause time.Duration // after the first failure, doubled after each further one; 0: 100 ms
 	MaxPause   time.Duration // the longest pause; the log has a warning for a handler that takes longer; 0: a minute
