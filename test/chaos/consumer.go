@@ -131,7 +131,7 @@ func (r replica) addConsumers(ctx context.Context, js jetstream.JetStream, cfg *
 // config returns the settings that do not depend on the connections.
 func (r replica) config() inbox.Config {
 	cfg := inbox.Config{
-		Hold: r.Hold, Batch: r.Batch, Concurrency: r.Concurrency, Log: r.log,
+		Hold: r.Hold, Batch: r.Batch, Concurrency: r.Concurrency, Attempts: r.Attempts, Log: r.log,
 		Timeout: r.Timeout, StopTimeout: r.StopTimeout, EvictAfter: r.EvictAfter, MaxPause: 5 * time.Second,
 	}
 	if r.SpedUp {

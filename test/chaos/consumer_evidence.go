@@ -47,6 +47,7 @@ const (
 // evidence is what is known about one service after a round, apart from its effects.
 type evidence struct {
 	spared   bool
+	attempts int              // of the service; 0: the default
 	places   map[string]place // by event id
 	writes   []deadWrite      // the oldest first
 	absences []span
@@ -120,7 +121,7 @@ func (a *absences) of(service string) []span {
 
 // gatherEvidence reads the database and the log.
 func (m *market) gatherEvidence(ctx context.Context, s *service) (evidence, error) {
-	e := evidence{spared: s.Spared, absences: m.absences.of(s.Name), stops: map[string]time.Time{}}
+	e := evidence{spared: s.Spared, attempts: s.Attempts, absences: m.absences.of(s.Name), stops: map[string]time.Time{}}
 	rows, err := m.db.Query(ctx, deadWritesSelect, s.Name)
 	if err != nil {
 		return e, err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -36,12 +37,12 @@ func (e evidence) rule() (r ruling) {
 // nothing excuses a dead letter that says so.
 func (e evidence) ruleOnDeadLetters(r *ruling) {
 	for _, w := range e.writes {
-		if w.Note || w.deserved() {
+		if w.Note || w.deserved() || w.refused() && e.outOfAttempts(w) {
 			continue
 		}
 		text := fmt.Sprintf("%s process %s set event %s aside: %s", w.At.Format(clockFormat), w.Process, w.Event, w.Reason)
 		switch {
-		case w.outOfAttempts():
+		case e.outOfAttempts(w):
 			r.excused = append(r.excused, text+"; it has used up its attempts")
 		case w.Ends > 0 && e.absentSinceFirstNote(w):
 			r.excused = append(r.excused, text+"; a replica or the database was away while it was in work")
@@ -54,9 +55,9 @@ func (e evidence) ruleOnDeadLetters(r *ruling) {
 // deserved reports whether a dead letter is that of a poisoned event, and has the poison as its only reason.
 func (w deadWrite) deserved() bool { return w.Poisoned && w.Reason == errPoisoned.Error() }
 
-func (w deadWrite) outOfAttempts() bool {
+func (e evidence) outOfAttempts(w deadWrite) bool {
 	otherCause := w.Ends > 0 || strings.Contains(w.Reason, "the handler has committed")
-	return w.Attempts >= inbox.DefaultAttempts && !otherCause
+	return w.Attempts >= cmp.Or(e.attempts, inbox.DefaultAttempts) && !otherCause
 }
 
 func (e evidence) absentSinceFirstNote(dead deadWrite) bool {

@@ -83,6 +83,8 @@ func TestOnlyAPromisedDeadLetterPasses(t *testing.T) {
 		away           []span
 		wrong, excused int
 	}{
+		"refused in each attempt":     {dead: deadWrite{Reason: refusalText, Attempts: inbox.DefaultAttempts}},
+		"refused, attempts left":      {dead: deadWrite{Reason: refusalText, Attempts: inbox.DefaultAttempts - 1}, wrong: 1},
 		"poisoned":                    {dead: deadWrite{Poisoned: true, Reason: errPoisoned.Error()}},
 		"the poison of another event": {dead: deadWrite{Reason: errPoisoned.Error()}, wrong: 1},
 		"poisoned, another reason":    {dead: deadWrite{Poisoned: true, Reason: committed}, wrong: 1},

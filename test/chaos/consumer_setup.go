@@ -33,6 +33,7 @@ type serviceKind struct {
 	Hold        bool
 	Batch       int
 	Concurrency int
+	Attempts    int
 	AckWait     time.Duration
 	Timeout     time.Duration
 	StopTimeout time.Duration
@@ -69,7 +70,7 @@ func drawSetup(seed uint64) marketSetup {
 		pooled:  oneOf(random, true, true, false),
 		commits: oneOf(random, laggingStandby, laggingStandby, laggingStandby, slowDisk, slowDisk, fastCommits),
 		services: []serviceKind{
-			drawService(random, "spared-1", true),
+			drawService(random, refusedService, true),
 			drawService(random, "spared-2", true),
 			drawService(random, "killed-1", false),
 			drawService(random, "killed-2", false),
@@ -96,6 +97,9 @@ func drawService(random *rand.Rand, name string, spared bool) serviceKind {
 	k.Timeout = oneOf(random, 0, k.Slow+time.Second)
 	if !spared { // by default a frozen replica would block the others for half of a short round
 		k.EvictAfter = 3 * time.Second
+	}
+	if name == refusedService {
+		k.Attempts = refusedServiceAttempts
 	}
 	return k
 }

@@ -83,6 +83,9 @@ func (m *market) doFaults(ctx context.Context, opts options, out io.Writer) erro
 	if err := m.awaitConsumers(ctx); err != nil {
 		return err
 	}
+	if err := m.refuseOneCommit(ctx); err != nil {
+		return err
+	}
 	working, stop := context.WithCancelCause(ctx)
 	var operator, round sync.WaitGroup
 	defer operator.Wait()
