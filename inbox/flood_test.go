@@ -69,11 +69,8 @@ func TestSummaryAnnouncesNoAttemptOfAFinishedEvent(t *testing.T) {
 			var calls, reached atomic.Int64
 			r := m.start(Config{
 				Hold: c.hold, Attempts: 1000, FirstPause: time.Millisecond,
-				Handle: func(_ context.Context, _ pgx.Tx, msg Message) error {
-					switch {
-					case msg.ID != "e0":
-						return nil
-					case calls.Add(1) <= failures:
+				Handle: func(context.Context, pgx.Tx, Message) error {
+					if calls.Add(1) <= failures {
 						return errors.New("out of stock")
 					}
 					return c.then
@@ -84,10 +81,8 @@ func TestSummaryAnnouncesNoAttemptOfAFinishedEvent(t *testing.T) {
 					}
 				},
 			})
-			m.publishNumbered(0, 2)
+			m.publishMany(1, 1)
 			waitCalls(t, &reached, 1)
-			m.publishNumbered(1, 2) // the success of another event says nothing about the first
-			m.until(`EXISTS (SELECT FROM processed_events WHERE event_id = 'e1')`)
 			m.must(r.stop())
 			summary := regexp.MustCompile(`msg="([^"]*)".*out of stock.* times=`).FindStringSubmatch(r.log.String())
 			if summary == nil || summary[1] != c.want {

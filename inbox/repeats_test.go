@@ -61,3 +61,19 @@ func TestHourlyLineIsLoggedOnceAndThenCounted(t *testing.T) {
 		}
 	})
 }
+
+func TestFinishChangesOnlyTheSummaryOfItsEvent(t *testing.T) {
+	t.Parallel()
+	log := &logBuffer{}
+	var r repeats
+	for _, id := range []string{"finished", "waiting"} {
+		for range firstLines + 1 {
+			r.ofEvent(log.logger(), id, id).Warn("failed, trying again", "id", id)
+		}
+	}
+	r.finish("finished")
+	r.flush()
+	if log.count(`msg=failed id=finished times=1`) != 1 || log.count(`trying again" id=waiting times=1`) != 1 {
+		t.Errorf("the log is:\n%s", log)
+	}
+}

@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -45,11 +46,13 @@ func (m *consumerWorld) expectDead(id string, attempts int, reason string) {
 	}
 }
 
-// untilSettledOrBlamed waits until JetStream has all acks, and fails at once if the log reports an outage.
+// untilSettledOrBlamed waits for a dead letter and all acks. It fails at once if the log takes an error of PostgreSQL
+// for an outage.
 func (m *consumerWorld) untilSettledOrBlamed(r *running) {
 	m.t.Helper()
+	blame := regexp.MustCompile(`the database is unreachable.*SQLSTATE`)
 	sandbox.WaitFor(m.t, limit, "an event is dead", func() (bool, error) {
-		if r.log.count("the database is unreachable") > 0 {
+		if blame.MatchString(r.log.String()) {
 			m.t.Fatal("the log blames the database")
 		}
 		return len(m.dead()) > 0, nil
