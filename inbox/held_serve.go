@@ -53,6 +53,7 @@ func (s *service) serveHeld(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			r.repeatedLog().Warn("inbox_held could not be read, trying again", "reason", err, "pause", serverMaxPause)
 			wait(ctx.Done(), serverMaxPause)
+			continue
 		}
 		// Many queues that are not due must not keep the database busy: searches that load nothing get at most a fifth
 		// of the time.
