@@ -309,7 +309,9 @@ func TestReplayBehindADeadLetter(t *testing.T) {
 // forgetForReplay deletes effects, ids and the JetStream consumer's position, and overlooks the dead letters.
 func (m *consumerWorld) forgetForReplay() {
 	m.t.Helper()
-	m.exec(`DELETE FROM effects; DELETE FROM processed_events; DELETE FROM inbox_sequences`)
+	m.exec(`DELETE FROM effects`)
+	m.exec(`DELETE FROM processed_events WHERE consumer = $1`, m.name)
+	m.exec(`DELETE FROM inbox_sequences WHERE consumer = $1`, m.name)
 	m.must(m.stream.DeleteConsumer(m.t.Context(), m.name))
 	_, err := m.stream.CreateConsumer(m.t.Context(), ConsumerConfig(m.name))
 	m.must(err)

@@ -193,7 +193,7 @@ func TestServeWithAnyDateStyle(t *testing.T) {
 			dead, err := Dead(t.Context(), pool, m.name, 10)
 			m.must(err)
 			var failedAt time.Time
-			m.must(m.pool.QueryRow(t.Context(), `SELECT failed_at FROM inbox_dead`).Scan(&failedAt))
+			m.must(m.pool.QueryRow(t.Context(), withoutNeighbours(`SELECT failed_at FROM inbox_dead`)).Scan(&failedAt))
 			if !strings.HasSuffix(dead[0].Reason, "the date is "+c.date) || !dead[0].FailedAt.Equal(failedAt) {
 				t.Errorf("the event has failed at %s, want %s, with the reason %q", dead[0].FailedAt, failedAt, dead[0].Reason)
 			}

@@ -127,7 +127,7 @@ func TestStopDuringTheFirstLook(t *testing.T) {
 		r.Consumer = stoppedAfterInfo{r.Consumer, stop}
 		r.newExpiryWatch(ctx, from)
 		const recorded = `SELECT coalesce(string_agg(first_sequence || '-' || last_sequence, ','), '') FROM inbox_expired`
-		m.must(m.pool.QueryRow(t.Context(), recorded).Scan(&spans))
+		m.must(m.pool.QueryRow(t.Context(), withoutNeighbours(recorded)).Scan(&spans))
 		return spans
 	}
 

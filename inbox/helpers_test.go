@@ -34,6 +34,8 @@ type consumerWorld struct {
 	pool   *pgxpool.Pool
 	url    string
 
+	hasNeighbours bool // see neighbours_test.go
+
 	pgProxy, natsProxy *sandbox.Proxy // between a runner of start and the servers
 	direct             bool           // runners of start do without
 	subject            string         // if set, runners of start consume its partitions
@@ -94,6 +96,7 @@ func connectConsumerWorld(t testing.TB, natsAddr string) *consumerWorld {
 	t.Cleanup(m.pool.Close)
 	_, err = m.pool.Exec(t.Context(), DDL()+`CREATE TABLE effects (n bigint GENERATED ALWAYS AS IDENTITY, event_id text NOT NULL, aggregate_id text NOT NULL, sequence bigint NOT NULL)`)
 	ok(err)
+	m.plantNeighbours()
 	m.pgProxy, err = sandbox.StartProxy(t.Context(), sandbox.PG(t).Addr())
 	ok(err)
 	t.Cleanup(func() { _ = m.pgProxy.Close() })
@@ -314,11 +317,11 @@ func (m *consumerWorld) openTransaction(statement string, args ...any) pgx.Tx {
 	return tx
 }
 
-// until waits until a condition in SQL holds.
+// until waits until a condition in SQL holds. The condition does not see the neighbours' rows.
 func (m *consumerWorld) until(condition string) {
 	m.t.Helper()
 	sandbox.WaitFor(m.t, limit, condition, func() (holds bool, err error) {
-		err = m.pool.QueryRow(m.t.Context(), `SELECT (`+condition+`) IS TRUE`).Scan(&holds)
+		err = m.pool.QueryRow(m.t.Context(), withoutNeighbours(`SELECT (`+condition+`) IS TRUE`)).Scan(&holds)
 		return holds, err
 	})
 }
@@ -332,7 +335,15 @@ func (m *consumerWorld) untilRows(table string, rows int) {
 // oldTables replaces the inbox's tables by those of release 0.3.0.
 func (m *consumerWorld) oldTables() {
 	m.t.Helper()
-	m.exec(dropTables + tablesOf(m.t, "0.3.0"))
+	m.dropTables()
+	m.exec(tablesOf(m.t, "0.3.0"))
+}
+
+func (m *consumerWorld) dropTables() {
+	m.t.Helper()
+	m.removeNeighbours()
+	m.exec(`DROP TABLE processed_events, inbox_sequences, inbox_dead, inbox_held, inbox_discarded, inbox_expired,
+		inbox_consumers, inbox_horizons, inbox_replicas`)
 }
 
 // failing returns a handler that fails for these events while broken is set.

@@ -29,7 +29,8 @@ func (m *consumerWorld) prune(cfg PruneConfig) (int64, error) {
 func (m *consumerWorld) age(by time.Duration) {
 	m.t.Helper()
 	for _, table := range []string{"processed_events", "inbox_sequences"} {
-		_, err := m.pool.Exec(m.t.Context(), `UPDATE `+table+` SET processed_at = processed_at - $1 * interval '1 second'`, by.Seconds())
+		_, err := m.pool.Exec(m.t.Context(), `UPDATE `+table+` SET processed_at = processed_at - $1 * interval '1 second' WHERE consumer = $2`,
+			by.Seconds(), m.name)
 		if err != nil {
 			m.t.Fatal(err)
 		}
@@ -140,7 +141,7 @@ func TestPruneKeepsWhatIsNotAcked(t *testing.T) {
 	stored := time.Now()
 	sandbox.WaitFor(t, limit, "a while passes", func() (bool, error) { return time.Since(stored) > 3*time.Second, nil })
 	const old = time.Minute + 2*time.Second // by a clock of the database that was a minute late
-	if _, err := m.pool.Exec(t.Context(), `UPDATE processed_events SET processed_at = now() - $1 * interval '1 second'`, old.Seconds()); err != nil {
+	if _, err := m.pool.Exec(t.Context(), `UPDATE processed_events SET processed_at = now() - $1 * interval '1 second' WHERE consumer = $2`, old.Seconds(), m.name); err != nil {
 		t.Fatal(err)
 	}
 	if n, err := m.prune(PruneConfig{OlderThan: time.Minute + time.Second, NoReplay: true}); err != nil || n != 0 {
@@ -156,7 +157,7 @@ func TestPruneKeepsWhatIsNotAcked(t *testing.T) {
 		t.Errorf("all acked: %d, %v", n, err)
 	}
 	var left int
-	if err := m.pool.QueryRow(t.Context(), `SELECT count(*) FROM inbox_sequences`).Scan(&left); err != nil || left != 0 {
+	if err := m.pool.QueryRow(t.Context(), withoutNeighbours(`SELECT count(*) FROM inbox_sequences`)).Scan(&left); err != nil || left != 0 {
 		t.Errorf("%d aggregates are left, %v", left, err)
 	}
 }
@@ -186,8 +187,8 @@ func TestPruneWhileConsuming(t *testing.T) {
 	}
 	m.expect(events, aggregates)
 	var left string
-	err = m.pool.QueryRow(t.Context(), `SELECT string_agg(consumer || ' ' || n, ', ' ORDER BY consumer = 'other') FROM
-		(SELECT consumer, count(*) n FROM processed_events GROUP BY 1) c`).Scan(&left)
+	err = m.pool.QueryRow(t.Context(), withoutNeighbours(`SELECT string_agg(consumer || ' ' || n, ', ' ORDER BY consumer = 'other') FROM
+		(SELECT consumer, count(*) n FROM processed_events GROUP BY 1) c`)).Scan(&left)
 	if want := fmt.Sprintf("%s %d, other %d", m.name, events, old); err != nil || left != want {
 		t.Errorf("left: %s, want %s (%v)", left, want, err)
 	}

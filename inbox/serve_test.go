@@ -19,9 +19,6 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-const dropTables = `DROP TABLE processed_events, inbox_sequences, inbox_dead, inbox_held, inbox_discarded, inbox_expired, inbox_consumers,
-	inbox_horizons, inbox_replicas;`
-
 // service fills in what s leaves out. It connects through the proxies.
 func (m *consumerWorld) service(s Service) Service {
 	s.Name, s.Stream = m.name, cmp.Or(s.Stream, m.name)
@@ -82,7 +79,7 @@ func TestServeWaitsAndCreatesWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
 	m.keepProductionLimits()
-	m.exec(dropTables)
+	m.dropTables()
 	m.must(m.stream.DeleteConsumer(t.Context(), m.name))
 	m.publishMany(10, 2)
 	m.must(m.pgProxy.Refuse(t.Context(), true))
@@ -192,7 +189,7 @@ func TestServeBesideOlderTables(t *testing.T) {
 func TestServeNamesWhatIsWrong(t *testing.T) {
 	t.Parallel()
 	m, bare := openConsumerWorld(t), openConsumerWorld(t)
-	bare.exec(dropTables)
+	bare.dropTables()
 	guarded := sandbox.NATSServer(t, &server.Options{Users: []*server.User{{
 		Username: "mute", Password: "secret", Permissions: &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{">"}}},
 	}}}).ClientURL()
