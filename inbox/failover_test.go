@@ -16,7 +16,7 @@ import (
 )
 
 // noFailure fails the test if an attempt counts against an event.
-func noFailure(t *testing.T) func(Message, Outcome) {
+func noFailure(t testing.TB) func(Message, Outcome) {
 	return func(m Message, outcome Outcome) {
 		if outcome == Failed || outcome == DeadLettered {
 			t.Errorf("event %s: %s", m.ID, outcome)

@@ -39,6 +39,7 @@ type consumerWorld struct {
 	pgProxy, natsProxy *sandbox.Proxy // between a runner of start and the servers
 	direct             bool           // runners of start do without
 	subject            string         // if set, runners of start consume its partitions
+	hidesPool          bool           // runners of start get a DB that is no pool of pgx
 	configure          func(*pgxpool.Config)
 
 	limits limits.Set // of the consumers that begin from now on; patient at first
@@ -213,6 +214,9 @@ func (m *consumerWorld) start(cfg Config) *running {
 	}
 	m.must(err)
 	cfg.DB, cfg.Name = pool, m.name
+	if m.hidesPool {
+		cfg.DB = otherDB{pool}
+	}
 	if cfg.Handle == nil && cfg.HandleBatch == nil {
 		cfg.Handle = effect
 	}

@@ -1,0 +1,127 @@
+package inbox
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/sandbox"
+)
+
+// runner returns a runner on the world's database that does nothing by itself, so that a test can take its steps one
+// by one. The world fills in what cfg leaves out.
+func (m *consumerWorld) runner(cfg Config) *runner {
+	cfg.Name = m.name
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	if cfg.DB == nil {
+		cfg.DB = m.pool
+	}
+	if cfg.Handle == nil {
+		cfg.Handle = effect
+	}
+	cfg = cfg.withDefaults()
+	s := &service{
+		Config: cfg, replica: 1, spare: m.pool, extended: true, keepsHistory: true,
+		gate: newGate(cfg.MaxPause), slots: make(chan struct{}, cfg.Concurrency),
+	}
+	m.t.Cleanup(s.repeats.flush)
+	return &runner{service: s, Log: s.Log, lanes: newLanes(), ending: make(chan struct{}), missed: make(chan struct{}, 1)}
+}
+
+// event returns the delivery of what publishNumbered stores, without a message of JetStream to ack.
+func (m *consumerWorld) event(i, aggregates int) *delivery {
+	msg := m.message(fmt.Sprint("e", i), fmt.Sprint("a", i%aggregates), 1+i/aggregates)
+	d := &delivery{Message: Message{
+		Subject: msg.Subject, Header: msg.Header, Data: msg.Data, Stream: m.name, StreamSequence: uint64(i + 1),
+	}}
+	d.readHeaders()
+	d.lane = "a" + d.AggregateID
+	return d
+}
+
+// insertDead sets an event aside, as another replica would.
+func (m *consumerWorld) insertDead(d *delivery, reason string) {
+	m.t.Helper()
+	m.exec(claim, m.name, d.ID)
+	m.exec(deadInsert, deadRow(m.name, d, d.ID, reason, 1)...)
+}
+
+// insertHeld appends events to their queues in inbox_held, as another replica would.
+func (m *consumerWorld) insertHeld(events ...*delivery) {
+	m.t.Helper()
+	statements := &pgx.Batch{}
+	other := m.runner(Config{})
+	for _, d := range events {
+		other.queueHold(statements, d, 0, 0)
+	}
+	m.must(m.pool.SendBatch(m.t.Context(), statements).Close())
+}
+
+// loadHeld returns the events of inbox_held that are due.
+func (m *consumerWorld) loadHeld(r *runner) []*delivery {
+	m.t.Helper()
+	page, err := r.loadHeldPage(m.t.Context(), "", census{}, payloadBudget)
+	m.must(err)
+	return page.events
+}
+
+// expectRows fails the test unless a table has so many rows now, beside those of the neighbours.
+func (m *consumerWorld) expectRows(table string, want int) {
+	m.t.Helper()
+	var rows int
+	m.must(m.pool.QueryRow(m.t.Context(), withoutNeighbours(`SELECT count(*) FROM `+table)).Scan(&rows))
+	if rows != want {
+		m.t.Errorf("%s has %d rows, want %d", table, rows, want)
+	}
+}
+
+// execIn runs a statement in a transaction of openTransaction.
+func (m *consumerWorld) execIn(tx pgx.Tx, statement string, args ...any) {
+	m.t.Helper()
+	_, err := tx.Exec(m.t.Context(), statement, args...)
+	m.must(err)
+}
+
+// begin calls work in the background, and reports whether it has come to wait for a lock, instead of returning. result
+// waits for its error.
+func (m *consumerWorld) begin(work func() error) (blocked bool, result func() error) {
+	m.t.Helper()
+	var err error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		err = work()
+	}()
+	result = func() error {
+		<-done
+		return err
+	}
+	sandbox.WaitFor(m.t, limit, "the work waits for a lock, or returns", func() (bool, error) {
+		const waits = `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock')`
+		err := m.pool.QueryRow(m.t.Context(), waits).Scan(&blocked)
+		return blocked || ended(done), err
+	})
+	return blocked, result
+}
+
+// beginBlocked is begin for work that must wait for a lock.
+func (m *consumerWorld) beginBlocked(work func() error) (result func() error) {
+	m.t.Helper()
+	blocked, result := m.begin(work)
+	if !blocked {
+		m.t.Fatalf("the work has not waited for the other transaction, and returns %v", result())
+	}
+	return result
+}
+
+// doUnblocked calls work, which must neither wait for a lock nor fail.
+func (m *consumerWorld) doUnblocked(work func() error) {
+	m.t.Helper()
+	blocked, result := m.begin(work)
+	if blocked {
+		m.t.Fatal("the work waits for the other transaction")
+	}
+	m.must(result())
+}
