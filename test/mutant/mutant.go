@@ -1,4 +1,4 @@
-// Package mutant builds relays with deliberate bugs, to show that the tests find them. Each bug is a file: a
+// Package mutant builds relays and tests with deliberate bugs, to show that the tests find them. Each bug is a file: a
 // description, then exact replacements in the sources. The sources do not change: the compiler gets changed copies in
 // their place (go build -overlay).
 package mutant
@@ -121,6 +121,16 @@ func (m Mutant) apply(root string) (map[string]string, error) {
 
 // Build compiles a package of the repository with the mutant, into dir, and returns the path of the program.
 func (m Mutant) Build(ctx context.Context, root, dir, pkg string) (string, error) {
+	return m.compile(ctx, root, dir, pkg, "build")
+}
+
+// BuildTests is like Build, for the program that runs the package's tests.
+func (m Mutant) BuildTests(ctx context.Context, root, dir, pkg string) (string, error) {
+	return m.compile(ctx, root, dir, pkg, "test", "-c", "-vet=off")
+}
+
+// compile runs a command of the go tool that writes a program.
+func (m Mutant) compile(ctx context.Context, root, dir, pkg string, command ...string) (string, error) {
 	files, err := m.apply(root)
 	if err != nil {
 		return "", err
@@ -141,7 +151,8 @@ func (m Mutant) Build(ctx context.Context, root, dir, pkg string) (string, error
 	if err := os.WriteFile(overlay, b, 0o600); err != nil {
 		return "", err
 	}
-	cmd := exec.CommandContext(ctx, "go", "build", "-ldflags=-s", "-overlay", overlay, "-o", program, pkg) //nolint:gosec // our own paths
+	args := slices.Concat(command, []string{"-ldflags=-s", "-overlay", overlay, "-o", program, pkg})
+	cmd := exec.CommandContext(ctx, "go", args...) //nolint:gosec // our own paths
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build mutant %s: %w\n%s", m.Name, err, out)
