@@ -89,8 +89,7 @@ func TestOutageCountsOnNoKind(t *testing.T) {
 		m.publishMany(1, 1)
 		m.untilBackend(`wait_event = 'relation'`)
 
-		m.exec(`ALTER ROLE ` + role + ` NOLOGIN`)
-		m.endSessions(role)
+		m.lockOut(role)
 		r.log.wait(m.t, "the database is unreachable")
 		m.must(blocker.Rollback(m.t.Context()))
 		m.exec(`ALTER ROLE ` + role + ` LOGIN`)

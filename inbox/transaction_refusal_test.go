@@ -176,11 +176,20 @@ func TestOutageDuringACommitDoesNotCount(t *testing.T) {
 	r := m.start(Config{Attempts: 1, Observe: noFailure(t)})
 	m.untilBackend(`wait_event = 'advisory'`)
 
-	m.exec(`ALTER ROLE ` + role + ` NOLOGIN`)
-	m.endSessions(role)
+	m.lockOut(role)
 	r.log.wait(t, "trying again")
 	m.must(blocker.Rollback(t.Context()))
 	m.exec(`ALTER ROLE ` + role + ` LOGIN`)
 	m.settled()
 	m.expectOnce("e0")
+}
+
+// lockOut refuses a role's logins, and ends its sessions. The one that waits for a lock ends last: if another session
+// still answered the inbox then, there would have been no outage.
+func (m *consumerWorld) lockOut(role string) {
+	m.t.Helper()
+	m.exec(`ALTER ROLE ` + role + ` NOLOGIN`)
+	m.until(`SELECT count(pg_terminate_backend(pid, 60000)) = 0 FROM pg_stat_activity
+		WHERE usename = '` + role + `' AND wait_event_type IS DISTINCT FROM 'Lock'`)
+	m.endSessions(role)
 }
