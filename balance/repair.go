@@ -294,10 +294,21 @@ func (r *Repair) carryOut(ctx context.Context, conn *pgx.Conn, c *comparison, ch
 	if err := c.recordLosses(ctx, conn); err != nil {
 		return err
 	}
-	if err := c.preserveEvidence(ctx, conn); err != nil {
+	err := c.preserveEvidence(ctx, conn)
+	if streamChanged(err) { // the publisher would have found that next, so the repair ends in the same way
+		r.sending.add(c.plan(chosen), 0, 0)
+		return r.sending.stopped(err)
+	}
+	if err != nil {
 		return err
 	}
 	return r.send(ctx, conn, c, chosen, repairOrigin(c.Comparison), c.Rows.End)
+}
+
+// streamChanged reports whether a comparison has failed because the stream no longer has the messages that it scanned.
+func streamChanged(err error) bool {
+	failure, ok := errors.AsType[*finding.Error](err)
+	return ok && failure.Code == finding.StreamRegressed
 }
 
 // endWithoutSending ends a repair that has nothing to send, and stores the comparison's result unless it is a dry run.

@@ -96,7 +96,8 @@ func (c *Comparison) matchMessage(
 func (c *Comparison) readsDiffer(sequence uint64) error {
 	return &finding.Error{
 		Code: finding.StreamRegressed,
-		Err: fmt.Errorf("two reads of stream %q found different events at sequence %d: it has gone back meanwhile, or its replicas differ",
+		Err: fmt.Errorf("two reads of stream %q found different events at sequence %d: "+
+			"it has gone back or was recreated meanwhile, or its replicas differ",
 			c.Stream, sequence),
 		Fix: "try again; if this error returns, the replicas differ, which a full stream can cause before NATS 2.14",
 	}
