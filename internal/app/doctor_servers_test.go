@@ -111,7 +111,7 @@ func TestDoctorOnlyReads(t *testing.T) {
 	p.publish(20, p.own())
 	p.sql(`ALTER ROLE ` + role.Username() + ` SET default_transaction_read_only = on`)
 	found, report, code := p.doctor(wellKnown...)
-	if !slices.Equal(found, []string{"!nats_permission"}) || code != exitVerdict {
+	if !slices.Equal(found, []string{"!nats_permission", "consumers_unknown"}) || code != exitVerdict {
 		t.Errorf("found %q, exit %d", found, code)
 	}
 	for _, check := range report.Checks {
