@@ -57,9 +57,9 @@ func TestSummaryAnnouncesNoAttemptOfAFinishedEvent(t *testing.T) {
 		outcome Outcome
 		want    string
 	}{
-		"handled":           {outcome: Handled, want: "an event failed"},
-		"held, and handled": {hold: true, outcome: Handled, want: "an event failed"},
-		"dead":              {then: ErrPermanent, outcome: DeadLettered, want: "an event failed"},
+		"handled":           {outcome: Handled, want: "an event failed; this event is finished by now"},
+		"held, and handled": {hold: true, outcome: Handled, want: "an event failed; this event is finished by now"},
+		"dead":              {then: ErrPermanent, outcome: DeadLettered, want: "an event failed; this event is finished by now"},
 		"still failing":     {then: errors.New("out of stock"), outcome: Failed, want: "an event failed, trying again"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -45,6 +45,10 @@ type omittedLine struct {
 
 // repeats sums up repeated lines of the log. Its zero value is ready, and it is safe for concurrent use.
 type repeats struct {
+	// writing is held while a summary is logged, so that none follows flush. mu is not held for the summary of a period,
+	// because each finished event needs it, and the application's log may block.
+	writing sync.Mutex
+
 	mu   sync.Mutex
 	runs map[lineKind]*lineRun
 }
@@ -59,14 +63,18 @@ func (r *repeats) ofEvent(log *slog.Logger, cause, eventID string) *slog.Logger 
 	})
 }
 
-// finish notes that an event is processed or dead. An outstanding summary that names the event then no longer announces
-// another attempt.
+// finish notes that an event is processed or dead. An outstanding summary that names the event then says so, instead of
+// announcing another attempt.
 func (r *repeats) finish(eventID string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, run := range r.runs {
-		if line := &run.latest; line.eventID != "" && line.eventID == eventID {
-			line.record.Message = strings.TrimSuffix(line.record.Message, ", trying again")
+		line := &run.latest
+		if line.eventID == "" || line.eventID != eventID {
+			continue
+		}
+		if failure, retries := strings.CutSuffix(line.record.Message, ", trying again"); retries {
+			line.record.Message = failure + "; this event is finished by now"
 		}
 	}
 }
@@ -99,38 +107,51 @@ func (r *repeats) omits(kind lineKind, line omittedLine) bool {
 	return true
 }
 
-// endPeriod logs the summary of a kind's omitted lines. If there are none, it forgets the kind, so that its next lines
-// are logged at their own level again.
+// endPeriod logs the summary of a kind's omitted lines.
 func (r *repeats) endPeriod(kind lineKind) {
+	r.writing.Lock()
+	defer r.writing.Unlock()
+	if summary, due := r.nextPeriod(kind); due {
+		summary.log(summary.record)
+	}
+}
+
+// nextPeriod returns the summary of the period that ends, and begins another. If no line was omitted, it forgets the
+// kind instead, so that its next lines are logged at their own level again.
+func (r *repeats) nextPeriod(kind lineKind) (summary omittedLine, due bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run := r.runs[kind]
 	if run == nil || run.omitted == 0 {
 		delete(r.runs, kind)
-		return
+		return omittedLine{}, false
 	}
-	run.sumUp()
 	run.timer.Reset(kind.pace.summaryEvery)
+	return run.sumUp(), true
 }
 
 // flush logs the summaries that are outstanding, and stops the timers.
 func (r *repeats) flush() {
+	r.writing.Lock()
+	defer r.writing.Unlock()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, run := range r.runs {
 		run.timer.Stop()
 		if run.omitted > 0 {
-			run.sumUp()
+			summary := run.sumUp()
+			summary.log(summary.record)
 		}
 	}
 	clear(r.runs)
 }
 
-func (run *lineRun) sumUp() {
-	summary := run.latest.record
-	summary.AddAttrs(slog.Int("times", run.omitted))
-	run.latest.log(summary)
+// sumUp returns the latest omitted line with the number of omitted lines, and begins that count again.
+func (run *lineRun) sumUp() omittedLine {
+	summary := run.latest
+	summary.record.AddAttrs(slog.Int("times", run.omitted))
 	run.omitted = 0
+	return summary
 }
 
 // repeatHandler passes lines on, and lowers the level of those that its repeats omit.

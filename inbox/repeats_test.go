@@ -1,6 +1,8 @@
 package inbox
 
 import (
+	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -73,7 +75,39 @@ func TestFinishChangesOnlyTheSummaryOfItsEvent(t *testing.T) {
 	}
 	r.finish("finished")
 	r.flush()
-	if log.count(`msg=failed id=finished times=1`) != 1 || log.count(`trying again" id=waiting times=1`) != 1 {
+	if log.count(`msg="failed; this event is finished by now" id=finished times=1`) != 1 || log.count(`trying again" id=waiting times=1`) != 1 {
 		t.Errorf("the log is:\n%s", log)
 	}
+}
+
+// stalledSink is the output of a log that blocks, like a full pipe.
+type stalledSink struct{ released chan struct{} }
+
+func (s stalledSink) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), "times=") {
+		<-s.released
+	}
+	return len(line), nil
+}
+
+// Each event passes finish between its commit and its ack, so a summary that cannot be written must not hold it up.
+func TestFinishDoesNotWaitForTheLog(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		sink := stalledSink{released: make(chan struct{})}
+		var r repeats
+		for range firstLines + 1 {
+			r.ofEvent(slog.New(slog.NewTextHandler(sink, nil)), "", "id").Warn("failed, trying again")
+		}
+		<-time.After(summaryEvery)
+		synctest.Wait() // until the summary is in the sink
+		if r.mu.TryLock() {
+			r.mu.Unlock()
+		} else {
+			t.Error("the lock that finish needs is held while the summary is written")
+		}
+		close(sink.released)
+		synctest.Wait()
+		r.flush()
+	})
 }
