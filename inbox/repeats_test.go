@@ -81,10 +81,11 @@ func TestFinishChangesOnlyTheSummaryOfItsEvent(t *testing.T) {
 }
 
 // stalledSink is the output of a log that blocks, like a full pipe.
-type stalledSink struct{ released chan struct{} }
+type stalledSink struct{ reached, released chan struct{} }
 
 func (s stalledSink) Write(line []byte) (int, error) {
 	if strings.Contains(string(line), "times=") {
+		close(s.reached)
 		<-s.released
 	}
 	return len(line), nil
@@ -94,15 +95,15 @@ func (s stalledSink) Write(line []byte) (int, error) {
 func TestFinishDoesNotWaitForTheLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		sink := stalledSink{released: make(chan struct{})}
+		sink := stalledSink{reached: make(chan struct{}), released: make(chan struct{})}
 		var r repeats
 		for range firstLines + 1 {
 			r.ofEvent(slog.New(slog.NewTextHandler(sink, nil)), "", "id").Warn("failed, trying again")
 		}
-		<-time.After(summaryEvery)
-		synctest.Wait() // until the summary is in the sink
-		if r.mu.TryLock() {
+		<-sink.reached
+		if r.mu.TryLock() { // a finish that waits for this lock would hang the test
 			r.mu.Unlock()
+			r.finish("id")
 		} else {
 			t.Error("the lock that finish needs is held while the summary is written")
 		}
