@@ -60,11 +60,19 @@ linters:
             - {pkg: github.com/relay/relay/, desc: this package imports no other of ours}
 
         inbox:
-          files: ["!$test", "${config-path}/{inbox,internal/consumer/inboxrow,internal/postgres/exposure,internal/text/sqlfix,internal/text/wildcard}/**"]
+          files: ["!$test", "${config-path}/{inbox,internal/consumer/inboxdb,internal/consumer/inboxrow,internal/postgres/exposure,internal/text/sqlfix,internal/text/wildcard}/**"]
           list-mode: lax
-          allow: [github.com/relay/relay/internal/consumer/inboxrow$, github.com/relay/relay/internal/limits$, github.com/relay/relay/internal/postgres/exposure$, github.com/relay/relay/internal/text/sqlfix$, github.com/relay/relay/internal/text/wildcard$, github.com/relay/relay/outbox$]
+          allow: [github.com/relay/relay/internal/consumer/inboxdb$, github.com/relay/relay/internal/consumer/inboxrow$, github.com/relay/relay/internal/limits$, github.com/relay/relay/internal/postgres/exposure$, github.com/relay/relay/internal/text/sqlfix$, github.com/relay/relay/internal/text/wildcard$, github.com/relay/relay/outbox$]
           deny:
             - {pkg: github.com/relay/relay/, desc: a consumer links nothing of the relay}
+
+        inboxdb:
+          files: ["!$test", "${config-path}/internal/consumer/inboxdb/**"]
+          list-mode: lax
+          allow: [github.com/relay/relay/internal/limits$]
+          deny:
+            - {pkg: github.com/relay/relay/, desc: a consumer's database does not know events}
+            - {pkg: github.com/nats-io/, desc: a consumer's database does not know NATS}
 
         postgres:
           files: ["!$test", "${config-path}/{finding,outbox,replication,slot,internal/postgres,internal/text}/**"]

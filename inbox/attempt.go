@@ -5,15 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/relay/relay/internal/consumer/inboxdb"
 )
 
 // A handler must not end its transaction, but a helper that it shares with other code may do so. A batch has a guard
-// against that (commitguard.go). A single event has none, because a handler that ends with "return tx.Commit(ctx)"
+// against that (inboxdb.QueueGuard). A single event has none, because a handler that ends with "return tx.Commit(ctx)"
 // does no harm. So unless such a handler succeeds and leaves its transaction open, the database is asked whether the
 // event's claim was committed:
 //
@@ -25,6 +25,8 @@ import (
 
 // claimIsOwn tells this attempt's claim from that of another replica by the start of its transaction.
 const claimIsOwn = `SELECT EXISTS (SELECT FROM processed_events WHERE consumer = $1 AND event_id = $2 AND processed_at = $3)`
+
+var errHandlerEnded = errors.New("the handler has committed or rolled back its transaction")
 
 var errRolledBack = errors.New("the handler has rolled its transaction back and returned nil: " +
 	"whatever it writes after the rollback is committed, and each attempt repeats it")
@@ -59,9 +61,7 @@ type attempt struct {
 func (a *attempt) call(ctx context.Context, tx pgx.Tx, handle func(pgx.Tx) error) error {
 	a.called = true
 	a.failure = handle(a.watch(tx))
-	session := sessionOf(ctx, tx)
-	a.ended = session.status == sessionIdle
-	a.broken = session.closed
+	a.ended, a.broken = inboxdb.Ended(ctx, tx)
 	if a.ended && a.failure == nil {
 		return errHandlerEnded
 	}
@@ -71,21 +71,10 @@ func (a *attempt) call(ctx context.Context, tx pgx.Tx, handle func(pgx.Tx) error
 // watch returns the transaction for the handler. One of the program's own type is passed on as it is, because the
 // handler may assert that type.
 func (a *attempt) watch(tx pgx.Tx) pgx.Tx {
-	if ofProgram(tx) {
+	if inboxdb.OfProgram(tx) {
 		return tx
 	}
 	return watchedTx{tx, a}
-}
-
-// ofProgram reports whether a transaction has a type that neither this package nor pgx has defined.
-func ofProgram(tx pgx.Tx) bool {
-	switch tx.(type) {
-	case *pipelinedTx, *pgxpool.Tx:
-		return false
-	}
-	// pgx does not export the type of a single connection's transaction.
-	t := reflect.TypeOf(tx)
-	return t.Kind() != reflect.Pointer || t.Elem().PkgPath() != reflect.TypeFor[pgx.Conn]().PkgPath()
 }
 
 // watchedTx notes a handler's commit that is in doubt. The handler's error cannot tell: it may be that of any server.
@@ -97,7 +86,7 @@ type watchedTx struct {
 func (tx watchedTx) Commit(ctx context.Context) error {
 	err := tx.Tx.Commit(ctx)
 	endedBefore := errors.Is(err, pgx.ErrTxClosed) // this call has sent nothing
-	if commitInDoubt(err) && !endedBefore {
+	if inboxdb.CommitInDoubt(err) && !endedBefore {
 		tx.attempt.inDoubt = true
 	}
 	return err
@@ -111,7 +100,7 @@ func (a *attempt) unclear(err error) bool {
 	}
 	// If the handler has neither failed nor ended its transaction, err is that of the inbox's own commit. If that has
 	// been rolled back, the handler may still have committed the claim before, with COMMIT AND CHAIN.
-	return a.failure != nil || a.ended || !commitInDoubt(err)
+	return a.failure != nil || a.ended || !inboxdb.CommitInDoubt(err)
 }
 
 // settle asks the database, in a later transaction tx, whether the attempt has committed its claim, as its handler may
@@ -174,7 +163,7 @@ func (a *attempt) result(err error) error {
 // conclude returns the result of an attempt whose transaction has returned attemptErr. That is attemptErr itself,
 // unless the attempt is unclear: its handler may have committed the event's claim. Then conclude asks until the
 // database answers, and at least once even during a stop, because no other process could find out. If it has to give
-// up, it returns a *lostError.
+// up, it returns a *inboxdb.LostError.
 func (r *runner) conclude(ctx context.Context, a *attempt, attemptErr error) error {
 	if !a.unclear(attemptErr) {
 		return attemptErr
@@ -192,16 +181,16 @@ func (r *runner) conclude(ctx context.Context, a *attempt, attemptErr error) err
 		if questionErr == nil {
 			return a.result(attemptErr)
 		}
-		lost, isLost := errors.AsType[*lostError](questionErr)
+		lost, isLost := errors.AsType[*inboxdb.LostError](questionErr)
 		if isLost && r.awaitDatabase(ctx, lost, began) {
 			// The outage may be why the handler has failed, so the attempt does not count.
-			attemptErr = &lostError{error: cmp.Or(a.failure, attemptErr)}
+			attemptErr = &inboxdb.LostError{Err: cmp.Or(a.failure, attemptErr)}
 		} else {
 			r.failureLog(a.event, questionErr).Warn("the database does not tell whether a handler has committed, asking again", "reason", questionErr)
 		}
 		if !wait(stopAsking, pauses.NextBackOff()) {
 			r.logUnsettled(a, questionErr)
-			return &lostError{error: attemptErr}
+			return &inboxdb.LostError{Err: attemptErr}
 		}
 	}
 }

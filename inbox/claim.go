@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/consumer/inboxdb"
 )
 
 // claims is the result of claiming the events of a batch: of inserting them into processed_events, and raising the last
@@ -72,7 +74,7 @@ func (c *claims) scan(rows pgx.Rows) error {
 	var previous int64
 	columns := []any{&name, &previous}
 	if c.timed() {
-		columns = append(columns, intoTime(&c.at))
+		columns = append(columns, inboxdb.IntoTime(&c.at))
 	}
 	_, err := pgx.ForEachRow(rows, columns, func() error {
 		isEvent := previous < 0 // a claimed event has -1 in place of an aggregate's last number
@@ -100,7 +102,7 @@ func (c *claims) scan(rows pgx.Rows) error {
 func claimSQL(events, stored string, numbered, timed bool) string {
 	at := ""
 	if timed {
-		at = ", " + microsOf + "processed_at" + microsEnd
+		at = ", " + inboxdb.MicrosOf + "processed_at" + inboxdb.MicrosEnd
 	}
 	claimed := `WITH claimed AS (INSERT INTO processed_events (consumer, ` + stored + `) SELECT $1, ` + stored + ` FROM ` + events + `
 		ORDER BY event_id ON CONFLICT DO NOTHING RETURNING event_id, -1::bigint` + at + `),

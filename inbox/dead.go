@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
@@ -32,12 +33,12 @@ const (
 		VALUES ($1, $2, $3, $4, $5, $6::text::jsonb, $7, $8, $9)
 		ON CONFLICT (consumer, event_id) DO UPDATE SET reason = excluded.reason, attempts = excluded.attempts, failed_at = now()`
 	deadSelect = `SELECT event_id, stream, stream_sequence, subject, headers, payload, reason, attempts,
-		` + microsOf + `failed_at` + microsEnd + ` AS failed_at, consumer FROM inbox_dead `
+		` + inboxdb.MicrosOf + `failed_at` + inboxdb.MicrosEnd + ` AS failed_at, consumer FROM inbox_dead `
 	deadList = `SELECT d.* FROM (SELECT $1::text UNION SELECT DISTINCT consumer FROM inbox_dead WHERE $1 = '') c (name),
 		LATERAL (` + deadSelect + `WHERE consumer = c.name ORDER BY failed_at LIMIT $2) d ORDER BY consumer, failed_at`
 	deadDelete = `DELETE FROM inbox_dead d WHERE consumer = $1 AND event_id = $2`
 	claimRenew = `UPDATE processed_events SET processed_at = now() WHERE consumer = $1 AND event_id = $2
-		RETURNING ` + microsOf + `processed_at` + microsEnd
+		RETURNING ` + inboxdb.MicrosOf + `processed_at` + inboxdb.MicrosEnd
 
 	numberRaise = `INSERT INTO inbox_sequences AS s (consumer, aggregate_id, sequence) VALUES ($1, $2, $3)
 		ON CONFLICT (consumer, aggregate_id) DO UPDATE
@@ -77,7 +78,7 @@ func (d *delivery) terminate(reason error) {
 
 // unstorable reports whether the database has refused a value, such as an id that is no text or too long for an index.
 func unstorable(err error) bool {
-	code := sqlState(err)
+	code := inboxdb.SQLState(err)
 	const dataException, limitExceeded = "22", "54" // SQLSTATE classes
 	return strings.HasPrefix(code, dataException) || strings.HasPrefix(code, limitExceeded)
 }
@@ -224,7 +225,7 @@ func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func(pgx.Tx) err
 	// requested has been counted already, when its request was taken; see retryTake.
 	a.event.attempts = max(0, dead.Attempts-1)
 	// The claim gets this transaction's time, by which settle can tell whether the handler has committed it.
-	if err := tx.QueryRow(ctx, claimRenew, a.consumer, dead.ID).Scan(intoTime(&a.claimedAt)); err != nil {
+	if err := tx.QueryRow(ctx, claimRenew, a.consumer, dead.ID).Scan(inboxdb.IntoTime(&a.claimedAt)); err != nil {
 		return err
 	}
 	originals := keepOriginals(a.event)
@@ -281,7 +282,7 @@ func Discard(ctx context.Context, db DB, consumer, eventID string) error {
 func scanDead(row pgx.CollectableRow) (e DeadEvent, err error) {
 	var id string
 	err = row.Scan(&id, &e.Stream, &e.StreamSequence, &e.Subject, &e.Header, &e.Data,
-		&e.Reason, &e.Attempts, intoTime(&e.FailedAt), &e.Consumer)
+		&e.Reason, &e.Attempts, inboxdb.IntoTime(&e.FailedAt), &e.Consumer)
 	e.readHeaders()
 	e.ID = id // the row's id can differ from the header; see bury
 	// A request for a retry is stored as a negative number of attempts; see retryAsk.

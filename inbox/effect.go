@@ -9,13 +9,15 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/consumer/inboxdb"
 )
 
 var errNoID = errors.New("the message has no Nats-Msg-Id: nothing tells its second delivery from its first")
 
 // process handles a batch, and commits all its effects in one transaction; events that were processed before are
 // skipped. After an error no event has had its effect, with two exceptions. The handler of an event that is marked as
-// buried has committed, and then failed. And after a *lostError the commit may have succeeded, which the next attempt
+// buried has committed, and then failed. And after a *inboxdb.LostError the commit may have succeeded, which the next attempt
 // finds out.
 func (r *runner) process(ctx context.Context, batch []*delivery) error {
 	for _, d := range batch {
@@ -53,7 +55,7 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 	return r.conclude(ctx, single, err)
 }
 
-// needsGuard reports whether a handler must be kept from committing the batch's transaction; see commitguard.go.
+// needsGuard reports whether a handler must be kept from committing the batch's transaction; see inboxdb.QueueGuard.
 func needsGuard(batch []*delivery) bool { return len(batch) > 1 }
 
 // queueOpening adds the statements with which the transaction of a batch begins, in one round trip. They claim the
@@ -67,7 +69,7 @@ func (r *runner) queueOpening(opening *pgx.Batch, batch []*delivery) (claimed *c
 		opening.Queue(notesDelete, r.Name, ids)
 	}
 	if needsGuard(batch) {
-		opening.Queue(guardDeclare)
+		inboxdb.QueueGuard(opening)
 	}
 	return claimed, held
 }
@@ -129,14 +131,14 @@ func (r *runner) handleGuarded(ctx context.Context, tx pgx.Tx, events []*deliver
 			}
 		}
 		err := r.call(ctx, tx, part...)
-		if sessionOf(ctx, tx).status == sessionIdle { // the next call would write without a transaction
+		if ended, _ := inboxdb.Ended(ctx, tx); ended { // the next call would write without a transaction
 			return errHandlerEnded
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return closeGuard(ctx, tx)
+	return inboxdb.CloseGuard(ctx, tx)
 }
 
 // call calls the application once, and turns its panic into an error.

@@ -125,7 +125,7 @@ func (r *runner) recordForgotten(ctx context.Context, passed []*delivery) (lost 
 		lost, err = pgx.CollectRows(rows, pgx.RowTo[uint64])
 		return err
 	})
-	if err := transact(question, r.restored(r.spare), statements, nil); err != nil {
+	if err := r.db.Ask(question, statements); err != nil {
 		return lost, err
 	}
 	if len(lost) == 0 || !r.extended { // the first three tables do not include inbox_expired

@@ -128,5 +128,5 @@ func (r *runner) recordExpired(ctx context.Context, spans ...span) error {
 	for _, s := range spans {
 		statements.Queue(expiredInsert, r.Name, r.info.Stream, r.info.Name, s.first, s.last)
 	}
-	return transact(ctx, r.restored(r.spare), statements, nil)
+	return r.db.Ask(ctx, statements)
 }

@@ -102,7 +102,7 @@ func (m *consumerWorld) idleRunner() (*runner, source) {
 		return err == nil && info.NumWaiting == 0, err
 	})
 	from := source{consumer: consumer, info: consumer.CachedInfo()}
-	s := &service{Config: Config{DB: m.pool, Name: m.name, Stream: m.stream}, spare: m.pool, extended: true, keepsHistory: true}
+	s := m.runner(Config{Stream: m.stream}).service
 	return &runner{
 		service: s, Consumer: consumer, Log: slog.New(slog.DiscardHandler), info: from.info,
 		expired: make(chan span, expiredBacklog),

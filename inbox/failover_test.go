@@ -3,11 +3,9 @@ package inbox
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -89,14 +87,14 @@ func TestSlowHandlerIsNotInterrupted(t *testing.T) {
 	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	log := &logBuffer{}
-	s := &service{Config: Config{DB: m.pool, Log: log.logger()}, spare: m.pool}
+	r := m.runner(Config{Log: log.logger()}) // which has not seen the server yet, so it looks new
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	stopped := make(chan struct{})
-	err := (&runner{service: s}).transaction(ctx, func(tx pgx.Tx) error {
+	err := r.transaction(ctx, func(tx pgx.Tx) error {
 		go func() {
 			defer close(stopped)
-			s.followPrimary(ctx, time.Unix(0, 0))
+			r.db.FollowPrimary(ctx)
 		}()
 		log.wait(t, "interrupted_transactions=0")
 		return effect(ctx, tx, Message{ID: "slow"})
@@ -148,24 +146,4 @@ func TestHandlersReadOnlyErrorCounts(t *testing.T) {
 	}})
 	m.publishMany(1, 1)
 	m.until(`SELECT reason LIKE '%25006%' FROM inbox_dead`)
-}
-
-func TestWarnsOfHostsWithoutConnectTimeout(t *testing.T) {
-	t.Parallel()
-	for address, warns := range map[string]bool{"a,b/db": true, "a:1,a:2/db": true, "a,b/db?connect_timeout=3": false, "a/db": false} {
-		pool, err := pgxpool.New(t.Context(), "postgres://"+address) // which does not connect
-		if err != nil {
-			t.Fatal(err)
-		}
-		log := &logBuffer{}
-		closeSpare, err := (&service{Config: Config{DB: pool, Log: log.logger()}}).openSpare(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		closeSpare()
-		pool.Close()
-		if strings.Contains(log.String(), "connect_timeout") != warns {
-			t.Errorf("%s: %s", address, log)
-		}
-	}
 }

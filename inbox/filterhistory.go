@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
@@ -71,7 +71,7 @@ func (s *service) register(ctx context.Context) error {
 	for i, h := range histories {
 		s.sources[i].history = h
 	}
-	return transact(ctx, s.restored(s.DB), statements, nil)
+	return s.db.Do(ctx, statements, nil)
 }
 
 // saveHistory adds observations to the histories of their consumers in inbox_consumers, and returns the new histories
@@ -84,7 +84,7 @@ func (s *service) saveHistory(ctx context.Context, seen ...observation) (histori
 	opening := &pgx.Batch{}
 	updates := &pgx.Batch{} // filled while the results of opening are read
 	// A replica that freezes while it has locked these rows must not keep others from starting.
-	opening.Queue(idleLimitSet, strconv.FormatInt(questionTimeout.Milliseconds(), 10))
+	inboxdb.LimitIdle(opening, questionTimeout)
 	for _, o := range seen {
 		info := o.last
 		opening.Queue(historyBegin, info.Stream, info.Name, s.Name)
@@ -97,7 +97,7 @@ func (s *service) saveHistory(ctx context.Context, seen ...observation) (histori
 			return err
 		})
 	}
-	err = transact(ctx, s.restored(s.DB), opening, func(tx pgx.Tx) error { return tx.SendBatch(ctx, updates).Close() })
+	err = s.db.Do(ctx, opening, func(tx pgx.Tx) error { return tx.SendBatch(ctx, updates).Close() })
 	return histories, err
 }
 
@@ -114,7 +114,7 @@ func (s *service) loadHistory(ctx context.Context, info *jetstream.ConsumerInfo)
 		}
 		return err
 	})
-	err = transact(ctx, s.restored(s.spare), statements, nil)
+	err = s.db.Ask(ctx, statements)
 	return h, err
 }
 

@@ -26,7 +26,8 @@ func TestFailedReadOfHeldEventsIsRepeatedAfterItsPause(t *testing.T) {
 		began := time.Now()
 		var reads []time.Duration
 		db := unreachableDB(func() { reads = append(reads, time.Since(began)) })
-		s := &service{Config: Config{DB: db, Log: (&logBuffer{}).logger()}}
+		log := (&logBuffer{}).logger()
+		s := &service{Config: Config{Log: log}, db: database(t, db, log)}
 		defer s.repeats.flush()
 		ctx, cancel := context.WithTimeout(t.Context(), 2*serverMaxPause+time.Second)
 		defer cancel()

@@ -4,11 +4,28 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"testing"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/sandbox"
 )
+
+// markTransaction sets the mark of another replica's transaction: its scope, identity and replica. Replicas of earlier
+// releases set the same one.
+const markTransaction = `SELECT pg_advisory_xact_lock_shared($1::int, $3::int), pg_advisory_xact_lock_shared($2::int, $3::int)`
+
+// database opens db as Run does, but does not inspect it.
+func database(t testing.TB, db DB, log *slog.Logger) *inboxdb.Database {
+	t.Helper()
+	opened, err := inboxdb.Open(t.Context(), db, 0, log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(opened.Close)
+	return opened
+}
 
 // runner returns a runner on the world's database that does nothing by itself, so that a test can take its steps one
 // by one. The world fills in what cfg leaves out.
@@ -23,7 +40,7 @@ func (m *consumerWorld) runner(cfg Config) *runner {
 	}
 	cfg = cfg.withDefaults()
 	s := &service{
-		Config: cfg, replica: 1, spare: m.pool, extended: true, keepsHistory: true,
+		Config: cfg, replica: 1, db: database(m.t, cfg.DB, cfg.Log), extended: true, keepsHistory: true,
 		gate: newGate(cfg.MaxPause), slots: make(chan struct{}, cfg.Concurrency),
 	}
 	m.t.Cleanup(s.repeats.flush)

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -266,49 +264,18 @@ func TestLostPreparedStatementCountsOnlyWithoutAPooler(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
 	for pooled, wantAttempts := range map[bool]int{true: 0, false: 1} {
-		r := m.runner(Config{FirstPause: time.Hour, Handle: faultless(`EXECUTE missing`)})
-		r.pooled = pooled
+		pool := m.pool
+		if pooled {
+			pool = m.poolOf(m.behindPgBouncer() + "&default_query_exec_mode=exec")
+		}
+		r := m.runner(Config{DB: pool, FirstPause: time.Hour, Handle: faultless(`EXECUTE missing`)})
+		m.must(r.db.Inspect(t.Context(), func(pgx.Tx) error { return nil }))
 		d := m.event(0, 1)
 		r.lanes.put(d)
 		r.work(t.Context(), r.lanes.take(1), map[string]bool{})
 		if waiting := r.lanes.stop(); len(waiting) != 1 || d.attempts != wantAttempts {
 			t.Errorf("with a pooler: %t; %d events wait, after %d attempts", pooled, len(waiting), d.attempts)
 		}
-	}
-}
-
-// hangsInBegin is a DB that hands out a connection to a vanished server.
-type hangsInBegin struct{}
-
-func (hangsInBegin) Begin(ctx context.Context) (pgx.Tx, error) {
-	<-ctx.Done()
-	return nil, ctx.Err()
-}
-
-// A DB that is no pool cannot be reset, so a transaction can hang in Begin long after a failover. It is interrupted too,
-// and its attempt does not count (I20).
-func TestBeginThatHangsAfterAFailoverIsInterrupted(t *testing.T) {
-	t.Parallel()
-	sandbox.Raced(t)
-	m := openConsumerWorld(t)
-	log := &logBuffer{}
-	r := m.runner(Config{DB: hangsInBegin{}, Log: log.logger()})
-	ctx, stop := context.WithCancel(t.Context())
-	var tasks sync.WaitGroup
-	defer tasks.Wait()
-	defer stop()
-	formerPrimary := time.Unix(0, 0)
-	tasks.Go(func() { r.followPrimary(ctx, formerPrimary) })
-	log.wait(t, "another server has replaced it")
-
-	var result atomic.Pointer[error]
-	tasks.Go(func() {
-		err := r.process(ctx, []*delivery{m.event(0, 1)})
-		result.Store(&err)
-	})
-	sandbox.WaitFor(t, limit, "the transaction is interrupted", func() (bool, error) { return result.Load() != nil, nil })
-	if lost, ok := errors.AsType[*lostError](*result.Load()); !ok || lost.begun {
-		t.Errorf("the attempt returns %v", *result.Load())
 	}
 }
 

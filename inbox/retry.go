@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
@@ -250,7 +251,7 @@ func (r *runner) retryWasInterrupted(ctx context.Context, d *delivery, err error
 	if ctx.Err() != nil {
 		return true
 	}
-	lost, isLost := errors.AsType[*lostError](err)
+	lost, isLost := errors.AsType[*inboxdb.LostError](err)
 	if !isLost {
 		return false
 	}

@@ -12,27 +12,23 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
 // service is one call of Run: what its runners share. It is safe for concurrent use.
 type service struct {
 	Config
-	served   *served  // nil if the program has called Run itself
-	replica  int32    // tells this call from all others
-	sources  []source // Consumer, or Partitions
-	spare    DB       // answers even if the workers have taken all connections of DB
-	extended bool     // the database has all tables of DDL, not only the first three
-	pooled   bool     // a connection pooler is in front of the database
+	served  *served  // nil if the program has called Run itself
+	replica int32    // tells this call from all others
+	sources []source // Consumer, or Partitions
 
-	keepsHistory bool      // inbox_consumers has the column history
-	firstServer  time.Time // the primary at the start; see failover.go
-
-	settings sessionSettings // at the start; see settings.go
-	restores atomic.Bool     // each transaction begins by restoring them
+	db           *inboxdb.Database
+	DB           hidden // a transaction on it would not restore the settings that a handler has changed
+	extended     bool   // the database has all tables of DDL, not only the first three
+	keepsHistory bool   // inbox_consumers has the column history
 
 	gate     *gate
-	flights  flights
 	slots    chan struct{}  // one for each batch or retry in work
 	handlers sync.WaitGroup // of sessions that have ended
 	heldWork chan struct{}  // inbox_held has changed
@@ -41,10 +37,10 @@ type service struct {
 	unhandled unhandled
 	repeats   repeats
 	payloads  deliveredPayloads
-
-	outage     sync.Mutex // held while a worker waits for the database
-	lastOutage time.Time  // when the database last did not answer; guarded by outage
 }
+
+// hidden is the type of a field that hides one of Config, so that the compiler refuses its use by mistake.
+type hidden struct{}
 
 // served is what Serve tells a service beside its Config.
 type served struct {
@@ -93,11 +89,11 @@ func runService(ctx context.Context, cfg Config, served *served) error {
 	if err != nil {
 		return err
 	}
-	closeSpare, err := s.openSpare(ctx)
+	s.db, err = inboxdb.Open(ctx, cfg.DB, cfg.Concurrency, cfg.Log)
 	if err != nil {
 		return err
 	}
-	defer closeSpare()
+	defer s.db.Close()
 	if err := s.checkDatabase(ctx); err != nil || ctx.Err() != nil {
 		return err
 	}
@@ -145,7 +141,7 @@ func (s *service) serve(outer context.Context) error {
 	// A failover during the stop must still interrupt the handlers that wait for the former primary.
 	following, stopFollowing := context.WithCancel(context.WithoutCancel(ctx))
 	var follower, tasks sync.WaitGroup
-	follower.Go(func() { s.followPrimary(following, s.firstServer) })
+	follower.Go(func() { s.db.FollowPrimary(following) })
 	defer follower.Wait()
 	defer stopFollowing()
 	tasks.Go(func() { s.serveRetries(ctx) })

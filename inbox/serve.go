@@ -12,6 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/consumer/inboxdb"
 )
 
 // Service describes a consumer for [Serve].
@@ -126,17 +128,16 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 
 // prepareDatabase ensures the inbox's tables, waiting for a server that is down, and warns if other roles can reach
 // them. It returns db for Serve's own work, with the present search_path and role, which a handler may change later.
-func prepareDatabase(ctx context.Context, db DB, log *slog.Logger) (restoringDB, error) {
-	ownDB := restoringDB{db: db}
-	err := untilUp(ctx, log, "PostgreSQL", databaseDown, func() (err error) {
+func prepareDatabase(ctx context.Context, db DB, log *slog.Logger) (ownDB DB, err error) {
+	err = untilUp(ctx, log, "PostgreSQL", inboxdb.Down, func() (err error) {
 		if err := ensureTables(ctx, db, log); err != nil {
 			return err
 		}
-		ownDB.settings, err = readSettings(ctx, db)
+		ownDB, err = inboxdb.Restoring(ctx, db)
 		return err
 	})
 	if err != nil {
-		return restoringDB{}, err
+		return nil, err
 	}
 	warnIfExposed(ctx, db, log)
 	return ownDB, nil

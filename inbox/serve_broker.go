@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/limits"
 )
 
@@ -64,7 +65,7 @@ func brokerDown(err error) bool {
 	transient := []error{
 		nats.ErrNoServers, nats.ErrTimeout, nats.ErrNoResponders, nats.ErrDisconnected, nats.ErrMaxConnectionsExceeded,
 	}
-	return networkDown(err) || slices.ContainsFunc(transient, func(target error) bool { return errors.Is(err, target) })
+	return inboxdb.NetworkDown(err) || slices.ContainsFunc(transient, func(target error) bool { return errors.Is(err, target) })
 }
 
 // withRefusal adds the cause that NATS reports only to the connection: a request without permission merely times out,

@@ -10,29 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/sandbox"
 )
-
-func TestLockout(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		seconds  []int // of the refusals
-		acquired []int64
-		want     bool
-	}{
-		"a minute":              {[]int{0, 15, 30, 45, 60}, []int64{7, 7, 7, 7, 7}, true},
-		"less than a minute":    {[]int{0, 15, 30, 45, 59}, []int64{0, 0, 0, 0, 0}, false},
-		"an outage in between":  {[]int{0, 15, 50, 60, 70}, []int64{7, 7, 7, 7, 7}, false},
-		"an older session goes": {[]int{0, 15, 30, 45, 60}, []int64{7, 7, 8, 8, 8}, false},
-	} {
-		l := newLockout(t.Context())
-		for i, second := range c.seconds {
-			if got, last := l.refused(time.Unix(int64(second), 0), c.acquired[i]), i == len(c.seconds)-1; got != (last && c.want) {
-				t.Errorf("%s: after %d s: %t", name, second, got)
-			}
-		}
-	}
-}
 
 // The replica with the old password has the pin. Two consumers whose logins are refused before its own must outlast it.
 func TestRefusedLoginsEndServe(t *testing.T) {
@@ -90,7 +70,7 @@ func TestRefusedLoginsEndServe(t *testing.T) {
 	select {
 	case err := <-ended:
 		took := time.Since(refused)
-		if sqlState(err) != "28P01" || !strings.Contains(err.Error(), "for a minute") || took < lockedOutAfter {
+		if inboxdb.SQLState(err) != "28P01" || !strings.Contains(err.Error(), "for a minute") || took < lockedOutAfter {
 			t.Errorf("after %s Serve returns %v", took, err)
 		}
 	case <-time.After(lockedOutAfter + sandbox.Stretch(limit/2)):

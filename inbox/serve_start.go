@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
@@ -20,7 +21,7 @@ const (
 	startInsert = `INSERT INTO inbox_consumers (stream, durable, consumer, history) VALUES ($1, $2, $3, $4::text::jsonb)
 		ON CONFLICT DO NOTHING`
 	startSelect = `SELECT history,
-			(SELECT ` + microsOf + `pruned_before` + microsEnd + ` FROM inbox_horizons h WHERE h.consumer = c.consumer)
+			(SELECT ` + inboxdb.MicrosOf + `pruned_before` + inboxdb.MicrosEnd + ` FROM inbox_horizons h WHERE h.consumer = c.consumer)
 		FROM inbox_consumers c WHERE stream = $1 AND durable = $2`
 )
 
@@ -39,7 +40,7 @@ func (s Service) decideStart(
 	if policy != jetstream.DeliverNewPolicy {
 		return start, nil
 	}
-	err = untilUp(ctx, log, "PostgreSQL", databaseDown, func() (err error) {
+	err = untilUp(ctx, log, "PostgreSQL", inboxdb.Down, func() (err error) {
 		start, err = s.recordStart(ctx, db, stream)
 		return err
 	})
@@ -63,15 +64,15 @@ func (s Service) recordStart(ctx context.Context, db DB, stream *jetstream.Strea
 	key := inboxrow.StartKey(s.Name)
 	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
 		var tablesUpToDate bool
-		err := tx.QueryRow(ctx, `SELECT (`+probeExtension+`) AND (`+probeHistory+`)`, unprepared).Scan(&tablesUpToDate)
+		err := tx.QueryRow(ctx, `SELECT (`+probeExtension+`) AND (`+probeHistory+`)`, inboxdb.Unprepared).Scan(&tablesUpToDate)
 		if err != nil || !tablesUpToDate {
 			return err
 		}
-		if _, err := tx.Exec(ctx, startInsert, unprepared, stream.Config.Name, key, s.Name, now.String()); err != nil {
+		if _, err := tx.Exec(ctx, startInsert, inboxdb.Unprepared, stream.Config.Name, key, s.Name, now.String()); err != nil {
 			return err
 		}
 		var column []byte
-		err = tx.QueryRow(ctx, startSelect, unprepared, stream.Config.Name, key).Scan(&column, intoTime(&start.prunedBefore))
+		err = tx.QueryRow(ctx, startSelect, inboxdb.Unprepared, stream.Config.Name, key).Scan(&column, inboxdb.IntoTime(&start.prunedBefore))
 		if err != nil {
 			return err
 		}

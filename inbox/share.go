@@ -112,7 +112,7 @@ func (s *service) anyHeld(ctx context.Context) (found bool) {
 	defer cancel()
 	statements := &pgx.Batch{}
 	statements.Queue(heldExists, s.Name).QueryRow(func(row pgx.Row) error { return row.Scan(&found) })
-	return transact(ctx, s.restored(s.DB), statements, nil) == nil && found
+	return s.db.Do(ctx, statements, nil) == nil && found
 }
 
 // beat writes this replica's heartbeat to inbox_replicas, and returns the live replicas in the order of their ids, or
@@ -131,7 +131,7 @@ func (s *service) beat(ctx context.Context) (live []member) {
 		live, err = pgx.CollectRows(rows, pgx.RowToStructByPos[member])
 		return err
 	})
-	if err := transact(ctx, s.restored(s.spare), statements, nil); err != nil {
+	if err := s.db.Ask(ctx, statements); err != nil {
 		s.Log.Debug("a heartbeat failed", "reason", err) // the workers tell of a database that is unreachable
 		return nil
 	}
@@ -151,5 +151,5 @@ func (s *service) leave(ctx context.Context) {
 	defer cancel()
 	statements := &pgx.Batch{}
 	statements.Queue(replicaLeave, s.Name, s.replica)
-	_ = transact(ctx, s.restored(s.spare), statements, nil)
+	_ = s.db.Ask(ctx, statements)
 }

@@ -8,19 +8,17 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/consumer/inboxdb"
 )
 
 // A replica that is frozen, or whose host is gone, keeps its transactions open, and its successor waits for their
-// locks. So each transaction is marked with a shared advisory lock on (scope, replica), which blocks nobody and shows
-// in pg_locks, also behind a pooler. The scope is the names of stream and JetStream consumer, or the inbox's tables for
-// events that come from there.
+// locks. So each transaction is marked with an advisory lock on (scope, replica); see inboxdb.Mark. The scope is the
+// names of stream and JetStream consumer, or the inbox's tables for events that come from there.
 //
 // Those names are unique only within a NATS account, so a second lock on (identity, replica) tells which consumer it
 // is. Version 0.4.0 knows only the first lock. Its transactions count as this consumer's if they use the same tables.
 const (
-	markTransaction = `SELECT ` + serverColumns + `,
-		pg_advisory_xact_lock_shared($1::int, $3::int), pg_advisory_xact_lock_shared($2::int, $3::int)`
-
 	markedByOthers = `WITH locks AS MATERIALIZED (
 			SELECT * FROM pg_locks WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database())),
 		marks AS (SELECT pid, classid, objid FROM locks WHERE locktype = 'advisory' AND objsubid = 2 AND mode = 'ShareLock')
@@ -122,9 +120,9 @@ func (r *runner) evict(ctx context.Context, statement string, args ...any) {
 	statements := &pgx.Batch{}
 	statements.Queue(statement, args...).QueryRow(func(row pgx.Row) error { return row.Scan(&ended) })
 	const notAllowed = "42501"
-	err := transact(question, r.restored(r.spare), statements, nil)
+	err := r.db.Ask(question, statements)
 	switch {
-	case sqlState(err) == notAllowed:
+	case inboxdb.SQLState(err) == notAllowed:
 		r.Log.Error("a replaced replica has open transactions, and this role may not end them: use one role for all replicas, "+
 			"or grant pg_signal_backend", "reason", err)
 	case err == nil && ended > 0: // the workers tell of a database that is unreachable

@@ -9,11 +9,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/sandbox"
 )
 
@@ -62,7 +62,7 @@ func TestCommitLosesItsServerBehindPgBouncer(t *testing.T) {
 		}
 	}
 	retry := func(m *consumerWorld, db DB, id string) {
-		if err := Retry(m.t.Context(), db, m.name, id, handle); sqlState(err) != "08P01" {
+		if err := Retry(m.t.Context(), db, m.name, id, handle); inboxdb.SQLState(err) != "08P01" {
 			m.t.Errorf("%s: Retry returns %v, want the pooler's error", id, err)
 		}
 	}
@@ -180,7 +180,7 @@ func TestCancelledCommitHasSucceeded(t *testing.T) {
 			if err == nil || slices.Contains(m.effects(""), id) {
 				return err != nil, nil
 			}
-			if sqlState(err) != "57014" { // a cancel request that came in time has rolled the retry back
+			if inboxdb.SQLState(err) != "57014" { // a cancel request that came in time has rolled the retry back
 				return false, err
 			}
 		}
@@ -243,21 +243,4 @@ func (tx *unansweredTx) Commit(ctx context.Context) error {
 		return err
 	}
 	return errors.New("the answer is lost")
-}
-
-// A connection limit or a rotated password can lock the spare connection out, while the pool's sessions go on.
-func TestFailedCommitWithoutTheSpareConnection(t *testing.T) {
-	t.Parallel()
-	m := openConsumerWorld(t)
-	spare := m.poolOf(m.url)
-	spare.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(limit))
-	defer cancel()
-	r := &runner{service: &service{Config: Config{DB: m.pool}, spare: spare}, Log: (&logBuffer{}).logger(), ending: make(chan struct{})}
-	defer r.repeats.flush()
-	context.AfterFunc(ctx, func() { close(r.ending) })
-	r.awaitDatabase(ctx, &lostError{error: errors.New("a commit has failed"), begun: true}, time.Now())
-	if ctx.Err() != nil {
-		t.Error("the worker waits for the spare connection")
-	}
 }

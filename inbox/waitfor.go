@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/outbox"
 )
 
@@ -76,7 +77,7 @@ func waitFor(ctx context.Context, m Message, ask func(lsn string, to ...any) err
 		var done bool
 		const featureNotSupported = "0A000"
 		err := ask(position.CommitLSN.String(), &system, &done)
-		if sqlState(err) == featureNotSupported {
+		if inboxdb.SQLState(err) == featureNotSupported {
 			return fmt.Errorf("wait for event %q: the replica does not report its replay position, as on Aurora: read from the writer instead: %w",
 				m.ID, err)
 		}

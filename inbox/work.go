@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/relay/relay/internal/consumer/inboxdb"
 )
 
 // startWorkers has the events of the lanes handled until stopWorkers. The channel is closed when the last handler has
@@ -106,7 +108,7 @@ func (r *runner) partSize(events int, reason error) int {
 	case errors.Is(reason, errHandlerEnded):
 		r.repeatedLog().Warn("a handler has committed or rolled back, so its batch is handled one event at a time: leave both to inbox.Run", "events", events)
 		return 1
-	case sqlState(reason) == deadlock:
+	case inboxdb.SQLState(reason) == deadlock:
 		r.repeatedLog().Warn("a batch was in a deadlock, which stalls it for deadlock_timeout: lock shared rows in one order, or lower Batch or Concurrency",
 			"events", events, "reason", reason)
 	default:
@@ -121,14 +123,14 @@ func (r *runner) partSize(events int, reason error) int {
 // failed decides what follows the failed attempt of a single event: another attempt after a pause, or a dead letter. It
 // reports whether the event is dead, so that its lane goes on. began is when the attempt began.
 func (r *runner) failed(ctx context.Context, d *delivery, err error, began time.Time) (dead bool) {
-	lost, isLost := errors.AsType[*lostError](err)
+	lost, isLost := errors.AsType[*inboxdb.LostError](err)
 	switch {
 	// In the first four cases the event is not at fault, and the attempt does not count (I20).
 	case ctx.Err() != nil:
 		r.lanes.retry(d, 0)
 	case isLost && (r.awaitDatabase(ctx, lost, began) || r.replaced(ctx)):
 		r.lanes.retry(d, serverFirstPause)
-	case r.poolerFault(err):
+	case r.db.PoolerFault(err):
 		r.failureLog(d, err).Error(poolerText, "reason", err)
 		r.lanes.retry(d, r.nextPause(d))
 	case errors.Is(err, errEarly):

@@ -1,4 +1,4 @@
-package inbox
+package inboxdb
 
 import (
 	"context"
@@ -14,13 +14,13 @@ import (
 )
 
 // When the database's host vanishes, a transaction waits for its answer until the kernel gives up, a quarter of an hour
-// later. No deadline can tell that from a slow statement or a wait for a lock. So Run asks on the spare connection
-// which server is the primary, and interrupts transactions only when another one answers. A server is known by the time
-// of its start, which is the same through a pooler.
+// later. No deadline can tell that from a slow statement or a wait for a lock. So a Database asks on the spare
+// connection which server is the primary, and interrupts transactions only when another one answers. A server is known
+// by the time of its start, which is the same through a pooler.
 const (
 	askPrimaryEvery = 2 * time.Second
 
-	serverStart   = microsOf + `pg_postmaster_start_time()` + microsEnd
+	serverStart   = MicrosOf + `pg_postmaster_start_time()` + MicrosEnd
 	serverColumns = serverStart + `, current_setting('transaction_read_only')::bool`
 )
 
@@ -33,7 +33,7 @@ var (
 // errReadOnly if the session cannot write. ignored has a nil for each further column of the row.
 func scanServer(row pgx.Row, ignored ...any) (server time.Time, err error) {
 	var readOnly bool
-	if err := row.Scan(append([]any{intoTime(&server), &readOnly}, ignored...)...); err != nil {
+	if err := row.Scan(append([]any{IntoTime(&server), &readOnly}, ignored...)...); err != nil {
 		return server, err
 	}
 	if readOnly {
@@ -45,7 +45,7 @@ func scanServer(row pgx.Row, ignored ...any) (server time.Time, err error) {
 // askPrimary identifies the server that db leads to, by the time of its start. It returns an error if that server does
 // not accept writes.
 func askPrimary(ctx context.Context, db DB) (server time.Time, err error) {
-	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, QuestionTimeout)
 	defer cancel()
 	statements := &pgx.Batch{}
 	statements.Queue(`SELECT ` + serverColumns).QueryRow(func(row pgx.Row) (err error) {
@@ -56,17 +56,23 @@ func askPrimary(ctx context.Context, db DB) (server time.Time, err error) {
 	return server, err
 }
 
-// followPrimary asks periodically which server is the primary, until ctx ends. When another one answers, it abandons
-// the former one. A server is identified by the time of its start, and primary is that of the present one.
-func (s *service) followPrimary(ctx context.Context, primary time.Time) {
+// FollowPrimary asks periodically which server is the primary, until ctx ends. When another one answers, it abandons
+// the former one. The first is the one that Inspect has found.
+func (d *Database) FollowPrimary(ctx context.Context) {
+	primary := d.firstServer
 	var everReplaced, timedOut bool
-	_, resettable := s.DB.(*pgxpool.Pool)
-	for wait(ctx.Done(), askPrimaryEvery) {
-		server, err := askPrimary(ctx, s.spare)
+	_, resettable := d.db.(*pgxpool.Pool)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(askPrimaryEvery):
+		}
+		server, err := askPrimary(ctx, d.spare)
 		timedOutBefore := timedOut
 		timedOut = errors.Is(err, context.DeadlineExceeded)
 		if timedOut && !timedOutBefore {
-			s.Log.Warn("the database does not answer: open transactions wait until it does, or until another server replaces it")
+			d.log.Warn("the database does not answer: open transactions wait until it does, or until another server replaces it")
 		}
 		if err != nil { // the workers tell of a database that is unreachable
 			continue
@@ -74,32 +80,32 @@ func (s *service) followPrimary(ctx context.Context, primary time.Time) {
 		if !server.Equal(primary) {
 			primary = server
 			everReplaced = true
-			s.abandonOtherServers(primary)
+			d.abandonOtherServers(primary)
 		} else if everReplaced && !resettable {
 			// A DB that cannot be reset still hands out connections to the former server, on which Begin hangs.
-			stuckInBegin := func(f *flight) bool { return f.socket == nil && time.Since(f.began) > questionTimeout }
-			s.flights.interrupt(stuckInBegin)
+			stuckInBegin := func(f *flight) bool { return f.socket == nil && time.Since(f.began) > QuestionTimeout }
+			d.flights.interrupt(stuckInBegin)
 		}
 	}
 }
 
 // abandonOtherServers resets the pool, and interrupts the transactions that are not known to run on the new primary,
 // which could otherwise wait for many minutes.
-func (s *service) abandonOtherServers(primary time.Time) {
-	s.resetPool()
-	n := s.flights.interrupt(func(f *flight) bool { return !f.server.Equal(primary) })
-	s.Log.Warn("the database has restarted, or another server has replaced it: a failover or a restore can lose effects, "+
+func (d *Database) abandonOtherServers(primary time.Time) {
+	d.resetPool()
+	n := d.flights.interrupt(func(f *flight) bool { return !f.server.Equal(primary) })
+	d.log.Warn("the database has restarted, or another server has replaced it: a failover or a restore can lose effects, "+
 		"which relay verify --inbox-url finds while the stream has their messages", "started", primary, "interrupted_transactions", n)
 }
 
 // resetPool closes the idle connections, and the others when they return.
-func (s *service) resetPool() {
-	if pool, ok := s.DB.(*pgxpool.Pool); ok {
+func (d *Database) resetPool() {
+	if pool, ok := d.db.(*pgxpool.Pool); ok {
 		pool.Reset()
 	}
 }
 
-// flights are the open transactions of a service's runners. It is safe for concurrent use.
+// flights are the open transactions of DoMarked. It is safe for concurrent use.
 type flights struct {
 	mu   sync.Mutex
 	open []*flight

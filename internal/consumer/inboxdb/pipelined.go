@@ -1,7 +1,8 @@
-package inbox
+package inboxdb
 
 import (
 	"context"
+	"reflect"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -140,3 +141,14 @@ func (tx *pipelinedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.S
 }
 
 func (tx *pipelinedTx) Conn() *pgx.Conn { return tx.conn }
+
+// OfProgram reports whether a transaction has a type that neither this package nor pgx has defined.
+func OfProgram(tx pgx.Tx) bool {
+	switch tx.(type) {
+	case *pipelinedTx, *pgxpool.Tx:
+		return false
+	}
+	// pgx does not export the type of a single connection's transaction.
+	t := reflect.TypeOf(tx)
+	return t.Kind() != reflect.Pointer || t.Elem().PkgPath() != reflect.TypeFor[pgx.Conn]().PkgPath()
+}

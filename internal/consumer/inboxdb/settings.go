@@ -1,4 +1,4 @@
-package inbox
+package inboxdb
 
 import (
 	"context"
@@ -18,17 +18,22 @@ const (
 // sessionSettings are those of a session before any handler has run.
 type sessionSettings struct{ searchPath, role string }
 
-// readSettings returns the settings of a session of db, and an error if that session is unfit.
-func readSettings(ctx context.Context, db DB) (s sessionSettings, err error) {
-	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+// Restoring returns a DB whose transactions have the present search_path and role of db, whatever a handler sets later.
+// It returns an error if a session of db is unfit.
+func Restoring(ctx context.Context, db DB) (DB, error) {
+	ctx, cancel := context.WithTimeout(ctx, QuestionTimeout)
 	defer cancel()
-	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+	var settings sessionSettings
+	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
 		if err := checkSession(tx.Conn()); err != nil {
 			return err
 		}
-		return tx.QueryRow(ctx, `SELECT `+settingsColumns, unprepared).Scan(&s.searchPath, &s.role)
+		return tx.QueryRow(ctx, `SELECT `+settingsColumns, Unprepared).Scan(&settings.searchPath, &settings.role)
 	})
-	return s, err
+	if err != nil {
+		return nil, err
+	}
+	return restoringDB{db, settings}, nil
 }
 
 // restoringDB begins each transaction with the given settings.
@@ -54,27 +59,27 @@ func (r restoringDB) Begin(ctx context.Context) (pgx.Tx, error) {
 }
 
 // restored returns db, or a restoringDB once a handler seems to have changed a session.
-func (s *service) restored(db DB) DB {
-	if s.restores.Load() {
-		return restoringDB{db, s.settings}
+func (d *Database) restored(db DB) DB {
+	if d.restores.Load() {
+		return restoringDB{db, d.settings}
 	}
 	return db
 }
 
 // beginRestoring reports whether err, from the inbox's own statements on db, can be due to a handler's SET of
-// search_path or role that has outlived its transaction. If so, it sets s.restores, so that every later transaction
+// search_path or role that has outlived its transaction. If so, it sets d.restores, so that every later transaction
 // begins by restoring both.
-func (s *service) beginRestoring(db DB, err error) bool {
+func (d *Database) beginRestoring(db DB, err error) bool {
 	const undefinedTable, insufficientPrivilege = "42P01", "42501"
-	code := sqlState(err)
+	code := SQLState(err)
 	outOfReach := code == undefinedTable || code == insufficientPrivilege
-	noSession := errors.As(err, new(*lostError)) // a refused login can have the second code, too
+	noSession := errors.As(err, new(*LostError)) // a refused login can have the second code, too
 	_, restored := db.(restoringDB)              // then the statements have failed with the right settings
 	if !outOfReach || noSession || restored {
 		return false
 	}
-	if !s.restores.Swap(true) {
-		s.Log.Warn("a session cannot reach the inbox's tables, so each transaction now restores search_path and role: "+
+	if !d.restores.Swap(true) {
+		d.log.Warn("a session cannot reach the inbox's tables, so each transaction now restores search_path and role: "+
 			"if a handler sets either, use SET LOCAL, and have a pooler reconnect its sessions", "reason", err)
 	}
 	return true

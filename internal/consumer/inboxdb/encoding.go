@@ -1,4 +1,4 @@
-package inbox
+package inboxdb
 
 import (
 	"database/sql"
@@ -11,7 +11,8 @@ import (
 
 // A session's settings decide how text and times are encoded on the wire. The inbox depends on as few as it can.
 
-var errUnfitSession = errors.New("the database session is unfit for the inbox")
+// ErrUnfitSession means that a session has settings with which waiting is of no use.
+var ErrUnfitSession = errors.New("the database session is unfit for the inbox")
 
 // checkSession refuses the settings with which waiting is of no use. pgx always sends UTF-8, so PostgreSQL would store
 // garbled text if it expected another encoding. And in the simple protocol, pgx refuses to quote an argument unless
@@ -19,26 +20,26 @@ var errUnfitSession = errors.New("the database session is unfit for the inbox")
 func checkSession(conn *pgx.Conn) error {
 	setting := conn.PgConn().ParameterStatus
 	if encoding := setting("client_encoding"); encoding != "UTF8" {
-		return fmt.Errorf("%w: its encoding is %s, so set client_encoding=UTF8 in the database URL", errUnfitSession, encoding)
+		return fmt.Errorf("%w: its encoding is %s, so set client_encoding=UTF8 in the database URL", ErrUnfitSession, encoding)
 	}
 	simple := conn.Config().DefaultQueryExecMode == pgx.QueryExecModeSimpleProtocol
 	if simple && setting("standard_conforming_strings") != "on" {
 		return fmt.Errorf("%w: the simple protocol needs standard_conforming_strings, so set default_query_exec_mode=exec in the database URL",
-			errUnfitSession)
+			ErrUnfitSession)
 	}
 	return nil
 }
 
 // In the modes exec and simple_protocol, PostgreSQL sends a time as text in the session's DateStyle, and pgx reads only
 // the style ISO. That setting belongs to the handlers. So the inbox selects a time as microseconds since 1970, by
-// putting it between microsOf and microsEnd, and scans it with intoTime. A time as an argument works in every style.
+// putting it between MicrosOf and MicrosEnd, and scans it with IntoTime. A time as an argument works in every style.
 const (
-	microsOf  = `(extract(epoch FROM `
-	microsEnd = `) * 1000000)::bigint`
+	MicrosOf  = `(extract(epoch FROM `
+	MicrosEnd = `) * 1000000)::bigint`
 )
 
-// intoTime returns a destination for Scan that stores microseconds since 1970 in t. NULL becomes the zero time.
-func intoTime(t *time.Time) sql.Scanner { return (*microsScanner)(t) }
+// IntoTime returns a destination for Scan that stores microseconds since 1970 in t. NULL becomes the zero time.
+func IntoTime(t *time.Time) sql.Scanner { return (*microsScanner)(t) }
 
 type microsScanner time.Time
 

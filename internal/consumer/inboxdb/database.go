@@ -1,0 +1,89 @@
+// Package inboxdb is a consumer's access to its database: transactions that tell a lost connection from a failure, the
+// watch for a failover, and the pool that inbox.Serve opens. It knows neither events nor NATS.
+//
+// Every transaction of a [Database] restores the settings that a handler may have changed, so a caller cannot forget
+// that.
+//
+// Most of its tests are those of package inbox:
+//
+//	go test ./inbox
+package inboxdb
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// QuestionTimeout bounds a transaction that runs no handler and waits for no claim.
+const QuestionTimeout = 5 * time.Second
+
+// DB begins transactions, like inbox.DB.
+type DB interface {
+	Begin(ctx context.Context) (pgx.Tx, error)
+}
+
+// Database is the program's DB during one call of inbox.Run. After Inspect it is safe for concurrent use.
+type Database struct {
+	db         DB
+	spare      DB // answers even if the workers have taken all connections of db
+	closeSpare func()
+	log        *slog.Logger
+
+	// Inspect sets these.
+	pooled      bool            // a connection pooler is in front of the database
+	firstServer time.Time       // the primary at the start; see failover.go
+	settings    sessionSettings // at the start; see settings.go
+
+	restores atomic.Bool // each transaction begins by restoring the settings
+	flights  flights
+
+	outage     sync.Mutex // held while a worker waits for the database
+	lastOutage time.Time  // when the database last did not answer; guarded by outage
+}
+
+// Open does not connect. It adds a spare connection to db: a pool of one with the same settings. If db is no pgx pool,
+// it is its own spare. Open also warns of settings of db that can stall a consumer with so many workers.
+func Open(ctx context.Context, db DB, workers int, log *slog.Logger) (*Database, error) {
+	pool, ok := db.(*pgxpool.Pool)
+	if !ok {
+		return &Database{db: db, spare: db, closeSpare: func() {}, log: log}, nil
+	}
+	config := pool.Config()
+	if int(config.MaxConns) <= workers {
+		log.Warn("the pool has no more connections than Concurrency, so a handler that takes one itself can wait for ever: raise pool_max_conns",
+			"max_conns", config.MaxConns, "concurrency", workers)
+	}
+	if conn := config.ConnConfig; conn.ConnectTimeout == 0 && severalHosts(conn) {
+		log.Warn("the pool has several hosts and no connect_timeout, so a host that has vanished blocks each new connection for minutes: " +
+			"add connect_timeout=3 to the URL")
+	}
+	config.MaxConns = 1
+	config.MinConns = 0
+	config.MinIdleConns = 0
+	config.MaxConnIdleTime = time.Minute
+	abandonBroken(config)
+	spare, err := pgxpool.NewWithConfig(ctx, config)
+	if err != nil {
+		return nil, fmt.Errorf("copy the pool's configuration: %w", err)
+	}
+	return &Database{db: db, spare: spare, closeSpare: spare.Close, log: log}, nil
+}
+
+// Close closes the spare connection. The DB stays the program's.
+func (d *Database) Close() { d.closeSpare() }
+
+// severalHosts ignores the fallbacks that sslmode adds for the same host.
+func severalHosts(c *pgx.ConnConfig) bool {
+	return slices.ContainsFunc(c.Fallbacks, func(f *pgconn.FallbackConfig) bool {
+		return f.Host != c.Host || f.Port != c.Port
+	})
+}

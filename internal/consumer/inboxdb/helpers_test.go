@@ -1,0 +1,59 @@
+package inboxdb
+
+import (
+	"log/slog"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/relay/relay/internal/sandbox"
+)
+
+const limit = 60 * time.Second
+
+func TestMain(m *testing.M) { os.Exit(sandbox.Run(m)) }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// openPool returns a pool on an empty database.
+func openPool(t *testing.T) *pgxpool.Pool {
+	t.Helper()
+	pool, err := pgxpool.New(t.Context(), sandbox.Database(t))
+	must(t, err)
+	t.Cleanup(pool.Close)
+	return pool
+}
+
+// logBuffer keeps a log. It is safe for concurrent use.
+type logBuffer struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (b *logBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
+}
+
+func (b *logBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
+}
+
+func (b *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(b, nil)) }
+
+func (b *logBuffer) wait(t *testing.T, text string) {
+	t.Helper()
+	sandbox.WaitFor(t, limit, "the log has "+text, func() (bool, error) { return strings.Contains(b.String(), text), nil })
+}
