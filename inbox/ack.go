@@ -13,11 +13,8 @@ const ackTimeout = 5 * time.Second
 
 // ack tells JetStream that the events are done. JetStream processes the acks of a connection in their order, so the
 // confirmation of the last one stands for all. An ack that is lost costs a delivery without effect.
-func (r *runner) ack(ctx context.Context, batch []*delivery) {
+func (s *session) ack(ctx context.Context, batch []*delivery) {
 	last := batch[len(batch)-1]
-	if last.msg == nil { // they were acked when they went into inbox_held
-		return
-	}
 	for _, d := range batch[:len(batch)-1] {
 		_ = d.msg.Ack()
 	}
@@ -25,8 +22,8 @@ func (r *runner) ack(ctx context.Context, batch []*delivery) {
 	if err == nil {
 		return
 	}
-	log := r.failureLog(last, err).With("reason", err)
-	if r.acksAreIgnored(ctx, last) {
+	log := s.failureLog(last, err).With("reason", err)
+	if s.acksAreIgnored(ctx, last) {
 		log.Error("JetStream gets no acks and delivers every event again and again: allow this NATS user to publish to the ack_subject",
 			"ack_subject", last.ackSubject())
 		return
@@ -36,8 +33,8 @@ func (r *runner) ack(ctx context.Context, batch []*delivery) {
 
 // acksAreIgnored tells a missing permission from an unreachable broker after an ack has failed. It reports whether
 // JetStream answers another request, while a second ack of the event times out.
-func (r *runner) acksAreIgnored(ctx context.Context, d *delivery) bool {
-	if _, err := r.Consumer.Info(ctx); err != nil {
+func (s *session) acksAreIgnored(ctx context.Context, d *delivery) bool {
+	if _, err := s.consumer.Info(ctx); err != nil {
 		return false
 	}
 	return errors.Is(d.confirmedAck(ctx), context.DeadlineExceeded)

@@ -26,13 +26,13 @@ func (s *service) precedesStart(d *delivery) bool {
 // discardHistory returns the events of fresh that are to be handled, and overwrites that slice. fresh has the events
 // that tx has claimed. Those that were committed before the service's start, and sent by a repair, are not wanted: it
 // marks them as discarded, and records them in inbox_discarded. It also raises their aggregates' last numbers in last.
-func (r *runner) discardHistory(
+func (w *workers) discardHistory(
 	ctx context.Context, tx pgx.Tx, fresh []*delivery, last map[string]int64,
 ) ([]*delivery, error) {
 	wanted := fresh[:0] // filters in place
 	var ids []string
 	for _, d := range fresh {
-		d.discarded = r.precedesStart(d)
+		d.discarded = w.precedesStart(d)
 		if !d.discarded {
 			wanted = append(wanted, d)
 			continue
@@ -45,6 +45,6 @@ func (r *runner) discardHistory(
 	if len(ids) == 0 {
 		return wanted, nil
 	}
-	_, err := tx.Exec(ctx, beforeStartInsert, r.Name, ids, beforeStartReason)
+	_, err := tx.Exec(ctx, beforeStartInsert, w.Name, ids, beforeStartReason)
 	return wanted, err
 }

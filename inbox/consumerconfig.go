@@ -112,10 +112,10 @@ var ErrPermanent = errors.New("an event that cannot be handled")
 
 // pullOptions returns the options of the requests for messages. JetStream refuses a request beyond the consumer's
 // limits, which include those of the server.
-func (r *runner) pullOptions(consumer jetstream.ConsumerConfig) []jetstream.PullMessagesOpt {
-	batch := min(consumer.MaxAckPending, max(100, 2*r.Concurrency*r.Batch)) // so that no worker waits for the next
+func (s *session) pullOptions(consumer jetstream.ConsumerConfig) []jetstream.PullMessagesOpt {
+	batch := min(consumer.MaxAckPending, max(100, 2*s.Concurrency*s.Batch)) // so that no worker waits for the next
 	expiry := jetstream.DefaultExpires
-	if r.pinned { // each request renews the pin
+	if s.pinned { // each request renews the pin
 		expiry = min(expiry, consumer.PinnedTTL/2)
 	}
 	options := []jetstream.PullMessagesOpt{

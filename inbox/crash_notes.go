@@ -47,7 +47,7 @@ var errForeignNote = errors.New("an event has the crash note of a process that m
 
 // crashNotes is the notes of one attempt of a batch. It belongs to one goroutine.
 type crashNotes struct {
-	*runner
+	*workers
 	batch []*delivery
 	lock  int64 // the key of the advisory lock
 	sent  bool  // the database has got the notes, and may have committed them whatever it has answered
@@ -56,8 +56,8 @@ type crashNotes struct {
 // notedEffects first commits notes of the batch's suspects to inbox_dead, and then runs the batch's transaction. The
 // notes remain only if the process ends meanwhile, which tells the next one of the crash: that transaction deletes
 // them, and after any failure they are deleted here.
-func (r *runner) notedEffects(ctx context.Context, batch []*delivery) (err error) {
-	notes := &crashNotes{runner: r, batch: batch, lock: rand.Int64()}
+func (w *workers) notedEffects(ctx context.Context, batch []*delivery) (err error) {
+	notes := &crashNotes{workers: w, batch: batch, lock: rand.Int64()}
 	defer func() {
 		if err != nil && notes.sent {
 			notes.delete(ctx)
@@ -66,7 +66,7 @@ func (r *runner) notedEffects(ctx context.Context, batch []*delivery) (err error
 	if err := notes.write(ctx); err != nil {
 		return err
 	}
-	return r.effects(ctx, batch)
+	return w.effects(ctx, batch)
 }
 
 // write writes a note for the first unprocessed event of each aggregate, if that is a suspect. If the note of another

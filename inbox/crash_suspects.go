@@ -42,7 +42,7 @@ func suspectIDs(batch []*delivery) (ids []string) {
 // a process. An event's ends counts the crashes that it is known to have been in work at. Without any, the batch is
 // handled as usual, but with notes that would reveal a crash. With some, an event must be handled alone, so a larger
 // batch gets errCrashed, and the worker splits it. With too many, the event fails for good.
-func (r *runner) processSuspects(ctx context.Context, batch []*delivery) error {
+func (w *workers) processSuspects(ctx context.Context, batch []*delivery) error {
 	crashed := slices.ContainsFunc(batch, func(d *delivery) bool { return d.ends > 0 })
 	if crashed && len(batch) > 1 {
 		return errCrashed
@@ -52,15 +52,15 @@ func (r *runner) processSuspects(ctx context.Context, batch []*delivery) error {
 		if d.ends >= deadly {
 			return processEnded(d.ends)
 		}
-		r.eventLog(d).Warn("an event is handled alone: it was in work when a process ended", "ends", d.ends)
+		w.eventLog(d).Warn("an event is handled alone: it was in work when a process ended", "ends", d.ends)
 	}
-	leave := r.gate.enter(&pass{events: batch, alone: crashed})
-	err := r.notedEffects(ctx, batch)
+	leave := w.gate.enter(&pass{events: batch, alone: crashed})
+	err := w.notedEffects(ctx, batch)
 	leave()
 	// The notes have revealed a crash, so the cases above apply now. This does not repeat, because each event's note is
 	// read only once.
 	if errors.Is(err, errCrashed) {
-		return r.processSuspects(ctx, batch)
+		return w.processSuspects(ctx, batch)
 	}
 	return err
 }
@@ -72,7 +72,7 @@ func (d *delivery) hasForeignNote(notedEnds map[string]int) bool {
 }
 
 // adoptEnds raises the ends of events to those of their foreign notes, and marks the notes of all suspects as read.
-func (r *runner) adoptEnds(events []*delivery, notedEnds map[string]int) {
+func (w *workers) adoptEnds(events []*delivery, notedEnds map[string]int) {
 	for _, d := range events {
 		foreign := d.hasForeignNote(notedEnds)
 		d.noteRead = d.suspect()
@@ -81,7 +81,7 @@ func (r *runner) adoptEnds(events []*delivery, notedEnds map[string]int) {
 		}
 		d.ends = notedEnds[d.ID]
 		// The note also stands for the later events of its aggregate that can have been in the same batch.
-		for _, next := range r.lanes.front(d, r.Batch) {
+		for _, next := range w.lanes.front(d, w.Batch) {
 			if next.suspect() {
 				next.ends = max(next.ends, 1)
 			}

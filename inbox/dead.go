@@ -52,15 +52,15 @@ const (
 //
 // The dead letter normally has the event's id. If that id belongs to an event of another source, it is qualified with
 // this event's source. If the event has no id, or the database cannot store it, stream and sequence replace the id.
-func (r *runner) bury(ctx context.Context, d *delivery, reason error) (Outcome, error) {
+func (w *workers) bury(ctx context.Context, d *delivery, reason error) (Outcome, error) {
 	text := reasonText(reason)
 	unnamed := inboxrow.Unnamed(d.Stream, d.StreamSequence)
-	outcome, err := r.moveToDead(ctx, d, cmp.Or(d.ID, unnamed), text)
+	outcome, err := w.moveToDead(ctx, d, cmp.Or(d.ID, unnamed), text)
 	if collision, ok := errors.AsType[*collisionError](err); ok {
-		outcome, err = r.moveToDead(ctx, d, collision.qualified, reasonText(collision))
+		outcome, err = w.moveToDead(ctx, d, collision.qualified, reasonText(collision))
 	}
 	if unstorable(err) {
-		outcome, err = r.moveToDead(ctx, d, unnamed, text)
+		outcome, err = w.moveToDead(ctx, d, unnamed, text)
 	}
 	return outcome, err
 }
@@ -98,22 +98,22 @@ func reasonText(reason error) string {
 // counts as a duplicate, and is not dead.
 //
 // id is the event's own, or a substitute where that cannot be used: see bury.
-func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string) (Outcome, error) {
+func (w *workers) moveToDead(ctx context.Context, d *delivery, id, reason string) (Outcome, error) {
 	toClaim := d
 	if id != d.ID {
 		toClaim = &delivery{Message: Message{ID: id}}
 	}
 	outcome := Duplicate
 	opening := &pgx.Batch{}
-	claimed := r.queueClaim(opening, []*delivery{toClaim})
-	r.queueRelease(opening, []*delivery{d})
-	err := r.transact(ctx, opening, func(tx pgx.Tx) error {
+	claimed := w.queueClaim(opening, []*delivery{toClaim})
+	w.queueRelease(opening, []*delivery{d})
+	err := w.transact(ctx, opening, func(tx pgx.Tx) error {
 		fresh, err := claimed.fresh(ctx, tx)
 		if err != nil || len(fresh) == 0 {
 			return err
 		}
 		outcome = DeadLettered
-		_, err = tx.Exec(ctx, deadInsert, deadRow(r.Name, d, id, reason, d.attempts)...)
+		_, err = tx.Exec(ctx, deadInsert, deadRow(w.Name, d, id, reason, d.attempts)...)
 		return err
 	})
 	return outcome, err

@@ -19,7 +19,7 @@ var errNoID = errors.New("the message has no Nats-Msg-Id: nothing tells its seco
 // skipped. After an error no event has had its effect, with two exceptions. The handler of an event that is marked as
 // buried has committed, and then failed. And after a *inboxdb.LostError the commit may have succeeded, which the next attempt
 // finds out.
-func (r *runner) process(ctx context.Context, batch []*delivery) error {
+func (w *workers) process(ctx context.Context, batch []*delivery) error {
 	for _, d := range batch {
 		d.handled = false
 		d.discarded = false
@@ -28,31 +28,31 @@ func (r *runner) process(ctx context.Context, batch []*delivery) error {
 		}
 	}
 	if slices.ContainsFunc(batch, (*delivery).suspect) {
-		return r.processSuspects(ctx, batch)
+		return w.processSuspects(ctx, batch)
 	}
 	// The batch waits for an event that must be handled alone, and for the retry of a dead event of its aggregates.
-	leave := r.gate.enter(&pass{events: batch})
+	leave := w.gate.enter(&pass{events: batch})
 	defer leave()
-	return r.effects(ctx, batch)
+	return w.effects(ctx, batch)
 }
 
 // effects runs the transaction of a batch: it claims the events, and the handler gets those that were not processed
 // before. If one of those must wait behind a held or dead event, effects rolls back instead, and returns a heldError
 // with the held aggregates.
-func (r *runner) effects(ctx context.Context, batch []*delivery) error {
-	defer r.warnIfSlow(batch[0]).Stop()
+func (w *workers) effects(ctx context.Context, batch []*delivery) error {
+	defer w.warnIfSlow(batch[0]).Stop()
 	opening := &pgx.Batch{}
-	claimed, held := r.queueOpening(opening, batch) // transact fills both in before it calls handleClaimed
+	claimed, held := w.queueOpening(opening, batch) // transact fills both in before it calls handleClaimed
 	originals := keepOriginals(batch...)
 	defer originals.release()
 	// For a single event, the attempt notes whether its handler commits; see attempt.go. A larger batch leaves the
 	// attempt unused, and conclude returns the error as it is.
-	single := &attempt{consumer: r.Name, event: batch[0]}
-	err := r.transact(ctx, opening, func(tx pgx.Tx) error { return r.handleClaimed(ctx, tx, claimed, held, single) })
+	single := &attempt{consumer: w.Name, event: batch[0]}
+	err := w.transact(ctx, opening, func(tx pgx.Tx) error { return w.handleClaimed(ctx, tx, claimed, held, single) })
 	if err != nil {
 		originals.restore(batch...) // the handler may have changed payloads or headers
 	}
-	return r.conclude(ctx, single, err)
+	return w.conclude(ctx, single, err)
 }
 
 // needsGuard reports whether a handler must be kept from committing the batch's transaction; see inboxdb.QueueGuard.
@@ -61,12 +61,12 @@ func needsGuard(batch []*delivery) bool { return len(batch) > 1 }
 // queueOpening adds the statements with which the transaction of a batch begins, in one round trip. They claim the
 // events, ask which aggregates are held, and delete the events' rows in inbox_held and their crash notes in inbox_dead.
 // Both results are filled in when the statements run.
-func (r *runner) queueOpening(opening *pgx.Batch, batch []*delivery) (claimed *claims, held heldError) {
-	claimed = r.queueClaim(opening, batch)
-	held = r.queueHeldCheck(opening, batch)
-	r.queueRelease(opening, batch)
+func (w *workers) queueOpening(opening *pgx.Batch, batch []*delivery) (claimed *claims, held heldError) {
+	claimed = w.queueClaim(opening, batch)
+	held = w.queueHeldCheck(opening, batch)
+	w.queueRelease(opening, batch)
 	if ids := suspectIDs(batch); len(ids) > 0 {
-		opening.Queue(notesDelete, r.Name, ids)
+		opening.Queue(notesDelete, w.Name, ids)
 	}
 	if needsGuard(batch) {
 		inboxdb.QueueGuard(opening)
@@ -77,7 +77,7 @@ func (r *runner) queueOpening(opening *pgx.Batch, batch []*delivery) (claimed *c
 // handleClaimed calls the application for the events that tx has claimed, except for those from before the service's
 // start. If one of them is of a held aggregate, it handles none, and returns held as the error. single is the attempt
 // for a batch of one event.
-func (r *runner) handleClaimed(ctx context.Context, tx pgx.Tx, claimed *claims, held heldError, single *attempt) error {
+func (w *workers) handleClaimed(ctx context.Context, tx pgx.Tx, claimed *claims, held heldError, single *attempt) error {
 	fresh, err := claimed.fresh(ctx, tx)
 	if err != nil {
 		return err
@@ -86,18 +86,18 @@ func (r *runner) handleClaimed(ctx context.Context, tx pgx.Tx, claimed *claims, 
 	if slices.ContainsFunc(fresh, func(d *delivery) bool { return held[d.AggregateID] }) {
 		return held
 	}
-	wanted, err := r.discardHistory(ctx, tx, fresh, claimed.last)
+	wanted, err := w.discardHistory(ctx, tx, fresh, claimed.last)
 	if err != nil {
 		return err
 	}
 	if needsGuard(claimed.batch) {
-		return r.handleGuarded(ctx, tx, wanted, claimed.last)
+		return w.handleGuarded(ctx, tx, wanted, claimed.last)
 	}
 	if len(wanted) == 0 {
 		return nil
 	}
 	single.claimedAt = claimed.at
-	return r.handleSingle(ctx, tx, single, claimed.last)
+	return w.handleSingle(ctx, tx, single, claimed.last)
 }
 
 // warnIfSlow logs a warning after MaxPause, unless the caller has stopped the timer by then. Nothing else would show
@@ -109,28 +109,28 @@ func (r *runner) warnIfSlow(d *delivery) *time.Timer {
 }
 
 // handleSingle checks the number of an event that was not processed before, and calls the application for it.
-func (r *runner) handleSingle(ctx context.Context, tx pgx.Tx, a *attempt, last map[string]int64) error {
-	if err := r.checkNumber(a.event, last); err != nil {
+func (w *workers) handleSingle(ctx context.Context, tx pgx.Tx, a *attempt, last map[string]int64) error {
+	if err := w.checkNumber(a.event, last); err != nil {
 		return err
 	}
-	return a.call(ctx, tx, func(tx pgx.Tx) error { return r.call(ctx, tx, a.event) })
+	return a.call(ctx, tx, func(tx pgx.Tx) error { return w.call(ctx, tx, a.event) })
 }
 
 // handleGuarded calls the application for the events of a batch of several, after checking their numbers against last,
 // the aggregates' last numbers. Meanwhile a guard makes every commit fail, since a handler's commit would mark the
 // whole batch as processed. At the end it closes the guard, which allows the commit.
-func (r *runner) handleGuarded(ctx context.Context, tx pgx.Tx, events []*delivery, last map[string]int64) error {
+func (w *workers) handleGuarded(ctx context.Context, tx pgx.Tx, events []*delivery, last map[string]int64) error {
 	perCall := 1
-	if r.HandleBatch != nil {
-		perCall = r.Batch
+	if w.HandleBatch != nil {
+		perCall = w.Batch
 	}
 	for part := range slices.Chunk(events, perCall) {
 		for _, d := range part {
-			if err := r.checkNumber(d, last); err != nil {
+			if err := w.checkNumber(d, last); err != nil {
 				return err
 			}
 		}
-		err := r.call(ctx, tx, part...)
+		err := w.call(ctx, tx, part...)
 		if ended, _ := inboxdb.Ended(ctx, tx); ended { // the next call would write without a transaction
 			return errHandlerEnded
 		}

@@ -29,22 +29,22 @@ var errOverflow = errors.New("the lanes hold more messages than JetStream's wind
 // checkBound returns errOverflow, which ends the session, if the lanes hold far more messages than the consumer's
 // MaxAckPending. That happens when messages expire after their delivery: JetStream counts them as acked and delivers
 // more, while they still wait here. It also returns the MaxAckPending for the next call, which can be larger.
-func (r *runner) checkBound(ctx context.Context, maxAckPending int) (int, error) {
+func (s *session) checkBound(ctx context.Context, maxAckPending int) (int, error) {
 	// A message stays for a moment after its ack, while the next one is already here.
-	overflows := func() bool { return r.lanes.len() > 2*maxAckPending+r.Concurrency*r.Batch }
+	overflows := func() bool { return s.lanes.len() > 2*maxAckPending+s.Concurrency*s.Batch }
 	if !overflows() {
 		return maxAckPending, nil
 	}
-	// Somebody may have raised MaxAckPending, or lowered it below the number of unacked events. A runner needs all
+	// Somebody may have raised MaxAckPending, or lowered it below the number of unacked events. A session needs all
 	// unacked events in its lanes before it handles any, so their number is no overflow either.
-	if info, err := r.Consumer.Info(ctx); err == nil {
+	if info, err := s.consumer.Info(ctx); err == nil {
 		maxAckPending = max(maxAckPending, info.Config.MaxAckPending, info.NumAckPending)
 	}
 	if !overflows() {
 		return maxAckPending, nil
 	}
-	r.Log.Warn("messages leave the stream faster than this consumer handles them, so it drops those in memory: raise the stream's limits",
-		"messages", r.lanes.len())
+	s.Log.Warn("messages leave the stream faster than this consumer handles them, so it drops those in memory: raise the stream's limits",
+		"messages", s.lanes.len())
 	return maxAckPending, errOverflow
 }
 
@@ -53,30 +53,30 @@ func (r *runner) checkBound(ctx context.Context, maxAckPending int) (int, error)
 //
 // It returns only when that is done, or ctx has ended. While the database is unreachable a loss cannot be recorded, so
 // the next session must wait: then the consumer's position falls behind the stream, which others can see.
-func (r *runner) reportForgotten(ctx context.Context, givenBack []*delivery, lastState *jetstream.ConsumerInfo) {
+func (s *session) reportForgotten(ctx context.Context, givenBack []*delivery, lastState *jetstream.ConsumerInfo) {
 	if len(givenBack) == 0 {
 		return
 	}
 	pauses := newPauses(serverFirstPause, serverMaxPause)
 	for {
-		lastState = cmp.Or(r.lastLook(ctx), lastState, r.info) // more of them expire while this waits
+		lastState = cmp.Or(s.lastLook(ctx), lastState, s.info) // more of them expire while this waits
 		passed := upToAckFloor(givenBack, lastState)
 		if len(passed) == 0 {
 			return
 		}
-		lost, err := r.recordForgotten(ctx, passed)
+		lost, err := s.recordForgotten(ctx, passed)
 		if err == nil {
 			if len(lost) > 0 {
-				r.logForgotten(lost)
+				s.logForgotten(lost)
 			}
 			return
 		}
 		if ctx.Err() != nil { // no time is left to find out, so all count as lost
-			r.logForgotten(sequencesOf(passed), "not_in_inbox_expired", err)
+			s.logForgotten(sequencesOf(passed), "not_in_inbox_expired", err)
 			return
 		}
 		pause := pauses.NextBackOff()
-		r.Log.Warn("expired messages could not be recorded, and no events are consumed until they are", "reason", err, "pause", pause)
+		s.Log.Warn("expired messages could not be recorded, and no events are consumed until they are", "reason", err, "pause", pause)
 		wait(ctx.Done(), pause)
 	}
 }
@@ -88,15 +88,15 @@ func upToAckFloor(events []*delivery, info *jetstream.ConsumerInfo) []*delivery 
 }
 
 // lastLook returns the consumer's state, or nil. It hardly delays a stop.
-func (r *runner) lastLook(ctx context.Context) *jetstream.ConsumerInfo {
+func (s *session) lastLook(ctx context.Context) *jetstream.ConsumerInfo {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cmp.Or(limits.Of(ctx).Glance, lastLookTimeout))
 	defer cancel()
-	info, _ := r.Consumer.Info(ctx)
+	info, _ := s.consumer.Info(ctx)
 	return info
 }
 
-func (r *runner) logForgotten(sequences []uint64, more ...any) {
-	r.Log.With(more...).Error("messages have left the stream before this consumer had handled them: their events have no effect unless they are sent again",
+func (s *session) logForgotten(sequences []uint64, more ...any) {
+	s.Log.With(more...).Error("messages have left the stream before this consumer had handled them: their events have no effect unless they are sent again",
 		"messages", len(sequences), "first_sequence", slices.Min(sequences), "last_sequence", slices.Max(sequences))
 }
 
@@ -109,7 +109,7 @@ func sequencesOf(messages []*delivery) (sequences []uint64) {
 
 // recordForgotten finds the lost messages among those that JetStream counts as acked (passed): the ones that no replica
 // has handled, held or set aside. It records them in inbox_expired, and returns their stream sequences.
-func (r *runner) recordForgotten(ctx context.Context, passed []*delivery) (lost []uint64, err error) {
+func (s *session) recordForgotten(ctx context.Context, passed []*delivery) (lost []uint64, err error) {
 	question, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
 	defer cancel()
 	ids := make([]string, len(passed))
@@ -117,21 +117,21 @@ func (r *runner) recordForgotten(ctx context.Context, passed []*delivery) (lost 
 		ids[i] = d.recordID()
 	}
 	query := unrecordedSelect
-	if r.extended {
+	if s.extended {
 		query += unheld
 	}
 	statements := &pgx.Batch{}
-	statements.Queue(query, r.Name, ids, sequencesOf(passed)).Query(func(rows pgx.Rows) (err error) {
+	statements.Queue(query, s.Name, ids, sequencesOf(passed)).Query(func(rows pgx.Rows) (err error) {
 		lost, err = pgx.CollectRows(rows, pgx.RowTo[uint64])
 		return err
 	})
-	if err := r.db.Ask(question, statements); err != nil {
+	if err := s.db.Ask(question, statements); err != nil {
 		return lost, err
 	}
-	if len(lost) == 0 || !r.extended { // the first three tables do not include inbox_expired
+	if len(lost) == 0 || !s.extended { // the first three tables do not include inbox_expired
 		return lost, nil
 	}
-	return lost, r.recordExpired(ctx, spansOf(lost, mostSpans)...)
+	return lost, s.recordExpired(ctx, spansOf(lost, mostSpans)...)
 }
 
 // spansOf covers the sequences with no more than most spans. If that takes spans which include other sequences, it

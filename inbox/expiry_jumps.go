@@ -69,18 +69,18 @@ func deliverable(info *jetstream.ConsumerInfo) bool {
 //
 // It asks until JetStream answers, and at least once even during a stop; known is false if it has to give up. Meanwhile
 // its caller sends no pull request.
-func (r *runner) jumpIsExpiry(ctx context.Context, d *delivery) (expired, known bool) {
-	if r.filtered.Load() {
+func (s *session) jumpIsExpiry(ctx context.Context, d *delivery) (expired, known bool) {
+	if s.filtered.Load() {
 		return false, true
 	}
 	pauses := newPauses(serverFirstPause, serverMaxPause)
 	for {
 		question, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
-		info, err := r.Consumer.Info(question)
+		info, err := s.consumer.Info(question)
 		cancel()
 		switch {
 		case err == nil && filtered(info.Config): // a newer replica has added the filter
-			r.filtered.Store(true)
+			s.filtered.Store(true)
 			return false, true
 		case err == nil:
 			return !beginsAtEdge(info.Created, d.stored, info.TimeStamp), true
@@ -91,42 +91,42 @@ func (r *runner) jumpIsExpiry(ctx context.Context, d *delivery) (expired, known 
 }
 
 // checkJump reports the messages that JetStream has skipped before a delivery, if they have expired.
-func (r *runner) checkJump(ctx context.Context, d *delivery, skipped span) {
-	switch expired, known := r.jumpIsExpiry(ctx, d); {
+func (s *session) checkJump(ctx context.Context, d *delivery, skipped span) {
+	switch expired, known := s.jumpIsExpiry(ctx, d); {
 	case !known:
-		r.logUndecided(skipped)
+		s.logUndecided(skipped)
 	case expired:
-		r.noteExpired(skipped)
+		s.noteExpired(skipped)
 	}
 }
 
 // logUndecided is for messages about which a server has not answered until the session's end.
-func (r *runner) logUndecided(s span) {
-	r.Log.Warn("messages may have left the stream before this consumer had them, and a server that could tell has not answered",
-		"first_sequence", s.first, "last_sequence", s.last)
+func (s *session) logUndecided(expired span) {
+	s.Log.Warn("messages may have left the stream before this consumer had them, and a server that could tell has not answered",
+		"first_sequence", expired.first, "last_sequence", expired.last)
 }
 
-func (r *runner) noteExpired(s span) {
-	r.Log.Error("messages have left the stream before this consumer had them: their events have no effect unless they are sent again",
-		"messages", s.last-s.first+1, "first_sequence", s.first, "last_sequence", s.last,
-		"includes_other_subjects", r.filtered.Load())
-	r.queueExpired(s)
+func (s *session) noteExpired(expired span) {
+	s.Log.Error("messages have left the stream before this consumer had them: their events have no effect unless they are sent again",
+		"messages", expired.last-expired.first+1, "first_sequence", expired.first, "last_sequence", expired.last,
+		"includes_other_subjects", s.filtered.Load())
+	s.queueExpired(expired)
 }
 
 // queueExpired hands a span to the expiryWatch, which records it. It drops the span if the backlog is full.
-func (r *runner) queueExpired(s span) {
+func (s *session) queueExpired(expired span) {
 	select {
-	case r.expired <- s:
+	case s.expired <- expired:
 	default:
 	}
 }
 
-func (r *runner) recordExpired(ctx context.Context, spans ...span) error {
+func (s *session) recordExpired(ctx context.Context, spans ...span) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
 	defer cancel()
 	statements := &pgx.Batch{}
-	for _, s := range spans {
-		statements.Queue(expiredInsert, r.Name, r.info.Stream, r.info.Name, s.first, s.last)
+	for _, expired := range spans {
+		statements.Queue(expiredInsert, s.Name, s.info.Stream, s.info.Name, expired.first, expired.last)
 	}
-	return r.db.Ask(ctx, statements)
+	return s.db.Ask(ctx, statements)
 }

@@ -27,7 +27,7 @@ const (
 // first message moves past that position, although nothing was missed. So the expiryWatch remembers when nothing was
 // pending.
 type expiryWatch struct {
-	*runner
+	*session
 	seen    observation   // since the session's start, or the last change of the consumer's filter
 	maxAge  time.Duration // of the stream; 0: none, or not known
 	unsaved bool          // seen has changed since it was last added to the history in inbox_consumers
@@ -41,8 +41,8 @@ type expiryWatch struct {
 // newExpiryWatch returns a session's watch after a first look for expired messages, and the consumer's position, from
 // which read detects jumps. The position is zero, for unknown, if the look has failed. While the look cannot decide
 // whether messages were lost, it is repeated until ctx ends: the first pull request would move the consumer past them.
-func (r *runner) newExpiryWatch(ctx context.Context, from source) (*expiryWatch, position) {
-	w := &expiryWatch{runner: r, seen: observation{caughtUp: from.history.CaughtUp}}
+func (s *session) newExpiryWatch(ctx context.Context, from source) (*expiryWatch, position) {
+	w := &expiryWatch{session: s, seen: observation{caughtUp: from.history.CaughtUp}}
 	w.identify(from.info)
 	streamFirst, err := w.lookWithin(ctx, questionTimeout)
 	pauses := newPauses(serverFirstPause, serverMaxPause)
@@ -66,7 +66,7 @@ func startPosition(delivered jetstream.SequenceInfo, history inboxrow.History, s
 	return position{number: delivered.Consumer, sequence: next - 1, known: !filterJustChanged}
 }
 
-// identify tells the runner the consumer's present identity (see takeover_evict.go), and whether it has a filter.
+// identify tells the session the consumer's present identity (see takeover_evict.go), and whether it has a filter.
 func (w *expiryWatch) identify(info *jetstream.ConsumerInfo) {
 	w.identity.Store(identityOf(info))
 	if filtered(info.Config) {
@@ -130,7 +130,7 @@ func (w *expiryWatch) lookWithin(ctx context.Context, timeout time.Duration) (fi
 }
 
 // look compares the consumer's position with the beginning of the stream, and reports the messages that have expired
-// before their delivery. It also passes the consumer's state on to the runner, and remembers it for the history. It
+// before their delivery. It also passes the consumer's state on to the session, and remembers it for the history. It
 // returns the stream's first sequence, 0 if that is not known.
 func (w *expiryWatch) look(ctx context.Context) (first uint64, err error) {
 	var stream jetstream.StreamState
@@ -139,7 +139,7 @@ func (w *expiryWatch) look(ctx context.Context) (first uint64, err error) {
 	if w.seen.last == nil || w.filtered.Load() {
 		stream = w.streamState(ctx) // before the position, which may only be later than it
 	}
-	info, err := w.Consumer.Info(ctx)
+	info, err := w.consumer.Info(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -3,7 +3,6 @@ package inbox
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -91,9 +90,9 @@ func (c stoppedAfterInfo) Info(ctx context.Context) (*jetstream.ConsumerInfo, er
 	return c.Consumer.Info(ctx)
 }
 
-// idleRunner returns a runner before its session. It knows no history, like a replica that started long ago, and now
+// idleSession returns a session before its run. It knows no history, like a replica that started long ago, and now
 // takes a partition over.
-func (m *consumerWorld) idleRunner() (*runner, source) {
+func (m *consumerWorld) idleSession() (*session, source) {
 	m.t.Helper()
 	consumer, err := m.stream.Consumer(m.t.Context(), m.name)
 	m.must(err)
@@ -102,11 +101,8 @@ func (m *consumerWorld) idleRunner() (*runner, source) {
 		return err == nil && info.NumWaiting == 0, err
 	})
 	from := source{consumer: consumer, info: consumer.CachedInfo()}
-	s := m.runner(Config{Stream: m.stream}).service
-	return &runner{
-		service: s, Consumer: consumer, Log: slog.New(slog.DiscardHandler), info: from.info,
-		expired: make(chan span, expiredBacklog),
-	}, from
+	s := m.idleService(Config{Stream: m.stream})
+	return s.newSession(from, s.Log), from
 }
 
 // In a rolling deployment, a replica can be stopped just as it takes a quiet partition over. It must still read how far
@@ -117,14 +113,14 @@ func TestStopDuringTheFirstLook(t *testing.T) {
 	m, first := openQuietConsumerWorld(t)
 	m.must(first.stop())
 	// A replica that stops has only a second to save that it was caught up, which a busy machine can exceed.
-	earlier, from := m.idleRunner()
+	earlier, from := m.idleSession()
 	_, err := earlier.saveHistory(t.Context(), observation{first: from.info, last: from.info, caughtUp: 3})
 	m.must(err)
 	reported := func() (spans string) {
-		r, from := m.idleRunner()
+		r, from := m.idleSession()
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		r.Consumer = stoppedAfterInfo{r.Consumer, stop}
+		r.consumer = stoppedAfterInfo{r.consumer, stop}
 		r.newExpiryWatch(ctx, from)
 		const recorded = `SELECT coalesce(string_agg(first_sequence || '-' || last_sequence, ','), '') FROM inbox_expired`
 		m.must(m.pool.QueryRow(t.Context(), withoutNeighbours(recorded)).Scan(&spans))
@@ -157,12 +153,12 @@ func (c *countsPulls) Messages(...jetstream.PullMessagesOpt) (jetstream.Messages
 func TestStopBeforeTheFirstLook(t *testing.T) {
 	t.Parallel()
 	sandbox.Raced(t)
-	r, from := openConsumerWorld(t).idleRunner()
-	consumer := &countsPulls{Consumer: r.Consumer}
-	r.Consumer = consumer
+	r, from := openConsumerWorld(t).idleSession()
+	consumer := &countsPulls{Consumer: r.consumer}
+	r.consumer = consumer
 	stopped, stop := context.WithCancel(t.Context())
 	stop()
-	if err := r.session(stopped, from); consumer.pulls != 0 {
+	if err := r.run(stopped, from); consumer.pulls != 0 {
 		t.Errorf("the stopped replica pulls without a look: %v", err)
 	}
 }
@@ -172,7 +168,7 @@ func TestStopDuringAJump(t *testing.T) {
 	t.Parallel()
 	sandbox.Raced(t)
 	m := openConsumerWorld(t)
-	r, _ := m.idleRunner()
+	r, _ := m.idleSession()
 	m.setFilter("*.x")
 	stopped, stop := context.WithCancel(t.Context())
 	stop()

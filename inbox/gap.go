@@ -47,7 +47,7 @@ var errEarly = errors.New("the event waits for its predecessor")
 // nil if the event is to be handled, errEarly if it is to wait for a missing one, and a *GapError if OnGap refuses it.
 // The first event that this consumer gets of an aggregate may have any number.
 // Only on a shared consumer under GapWait does it first wait for its predecessors.
-func (r *runner) checkNumber(d *delivery, last map[string]int64) error {
+func (w *workers) checkNumber(d *delivery, last map[string]int64) error {
 	if !d.numbered() {
 		return nil
 	}
@@ -57,19 +57,19 @@ func (r *runner) checkNumber(d *delivery, last map[string]int64) error {
 		return nil
 	}
 	gap := &GapError{AggregateID: d.AggregateID, Sequence: d.Sequence, LastSequence: previous}
-	if r.waits(d, gap) {
+	if w.waits(d, gap) {
 		return errEarly
 	}
 	firstOfAggregate := previous == 0
 	if firstOfAggregate || d.Header.Get(outbox.HeaderRepaired) != "" { // a repair may send an event late
 		return nil
 	}
-	if r.OnGap != GapAccept {
+	if w.OnGap != GapAccept {
 		return gap
 	}
-	log := r.eventLog(d)
+	log := w.eventLog(d)
 	if gap.Missing() { // a filter can cause that for every aggregate, although nothing is wrong
-		log = r.repeats.hourly(log)
+		log = w.repeats.hourly(log)
 	}
 	log.Warn("the numbers of an aggregate's events are not one after the other", "reason", gap)
 	return nil
@@ -78,16 +78,16 @@ func (r *runner) checkNumber(d *delivery, last map[string]int64) error {
 // waits reports whether an event is to wait for missing earlier ones, which under GapWait it does for GapPatience. The
 // first call that lets it wait sets d.waitingSince. On a shared consumer even the first event of an aggregate waits:
 // its predecessors may be with another process.
-func (r *runner) waits(d *delivery, gap *GapError) bool {
-	mayHaveAnyNumber := gap.LastSequence == 0 && !r.Shared // this consumer has no earlier number of the aggregate
-	if r.OnGap != GapWait || !gap.Missing() || mayHaveAnyNumber {
+func (w *workers) waits(d *delivery, gap *GapError) bool {
+	mayHaveAnyNumber := gap.LastSequence == 0 && !w.Shared // this consumer has no earlier number of the aggregate
+	if w.OnGap != GapWait || !gap.Missing() || mayHaveAnyNumber {
 		return false
 	}
 	if d.waitingSince.IsZero() {
 		d.waitingSince = time.Now()
-		r.eventLog(d).Warn("an event waits for one before it", "reason", gap, "patience", r.GapPatience)
+		w.eventLog(d).Warn("an event waits for one before it", "reason", gap, "patience", w.GapPatience)
 	}
-	return time.Since(d.waitingSince) < r.GapPatience
+	return time.Since(d.waitingSince) < w.GapPatience
 }
 
 // waitsFor reports whether other is one of the events that d waits for.

@@ -98,34 +98,34 @@ func storableID(id string) bool {
 // hold moves the front of a lane to inbox_held, with the events behind it, and acks them. pause is the time until the
 // front's next attempt, and 0 if the front has not failed itself, but waits behind another event. Events that do not
 // get into the table stay in the lane, and are tried again.
-func (r *runner) hold(ctx context.Context, front *delivery, pause time.Duration) {
-	events, rest := splitAtUnstorable(r.lanes.takeRest(front))
+func (w *workers) hold(ctx context.Context, front *delivery, pause time.Duration) {
+	events, rest := splitAtUnstorable(w.lanes.takeRest(front))
 	statements := &pgx.Batch{}
 	for _, d := range events {
 		if d == front {
-			r.queueHold(statements, d, d.attempts, pause)
+			w.queueHold(statements, d, d.attempts, pause)
 		} else {
-			r.queueHold(statements, d, 0, 0)
+			w.queueHold(statements, d, 0, 0)
 		}
 	}
-	if err := r.transact(ctx, statements, nil); err != nil {
-		pause = max(pause, r.nextPause(front))
-		r.failureLog(front, err).Warn("events could not be moved to inbox_held, trying again", "reason", err, "pause", pause)
-		r.lanes.retry(front, pause)
+	if err := w.transact(ctx, statements, nil); err != nil {
+		pause = max(pause, w.nextPause(front))
+		w.failureLog(front, err).Warn("events could not be moved to inbox_held, trying again", "reason", err, "pause", pause)
+		w.lanes.retry(front, pause)
 		return
 	}
 	for _, d := range events {
 		observedAsFailed := d == front && pause != 0 // by retryLater
 		if !d.fromHeld() && !observedAsFailed {
-			r.Observe(d.Message, Held)
+			w.Observe(d.Message, Held)
 		}
 	}
-	r.ack(ctx, events)
-	r.lanes.done(events...)
+	w.origin.ack(ctx, events)
+	w.lanes.done(events...)
 	if len(rest) > 0 {
-		r.lanes.retry(rest[0], 0)
+		w.lanes.retry(rest[0], 0)
 	}
-	r.wakeHeld()
+	w.wakeHeld()
 }
 
 // splitAtUnstorable splits a lane before the first event after its front whose id inbox_held cannot take. The events

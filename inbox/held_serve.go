@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go/jetstream"
 )
 
 const (
@@ -37,21 +38,36 @@ const (
 		TABLE loaded ORDER BY place`
 )
 
+// heldServer loads the queues of inbox_held into the lanes of its workers. It is safe for concurrent use.
+type heldServer struct{ *workers }
+
+func (s *service) newHeldServer() *heldServer {
+	return &heldServer{&workers{runner: s.newRunner(s.tableScope(), s.Log), lanes: newLanes(), origin: heldOrigin{}}}
+}
+
+// heldOrigin is the origin of the events of inbox_held. They were acked when they went there, and no pin decides who
+// gets them.
+type heldOrigin struct{}
+
+func (heldOrigin) ack(context.Context, []*delivery)     {}
+func (heldOrigin) replaced(context.Context) bool        { return false }
+func (heldOrigin) deliveredBy() *jetstream.ConsumerInfo { return nil }
+
 // serveHeld handles the events of inbox_held until ctx ends: it keeps loading the queues that are due into lanes, for
 // workers of its own. An aggregate's queue is due unless its first event waits for its next attempt, or the aggregate
 // has a dead letter.
 func (s *service) serveHeld(ctx context.Context) {
-	r := &runner{service: s, Log: s.Log, scope: s.tableScope(), lanes: newLanes()}
-	r.startWorkers(ctx)
-	defer r.stopWorkers()
+	h := s.newHeldServer()
+	h.startWorkers(ctx)
+	defer h.stopWorkers()
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
-	helpers.Go(func() { r.evictSilent(ctx) })
+	helpers.Go(func() { h.evictSilent(ctx) })
 	for ctx.Err() == nil {
 		began := time.Now()
-		loaded, err := r.loadDue(ctx)
+		loaded, err := h.loadDue(ctx)
 		if err != nil && ctx.Err() == nil {
-			r.repeatedLog().Warn("inbox_held could not be read, trying again", "reason", err, "pause", serverMaxPause)
+			h.repeatedLog().Warn("inbox_held could not be read, trying again", "reason", err, "pause", serverMaxPause)
 			wait(ctx.Done(), serverMaxPause)
 			continue
 		}
@@ -60,14 +76,14 @@ func (s *service) serveHeld(ctx context.Context) {
 		if loaded == 0 {
 			wait(ctx.Done(), 4*time.Since(began))
 		}
-		r.awaitHeldWork(ctx)
+		h.awaitHeldWork(ctx)
 	}
 }
 
-func (r *runner) awaitHeldWork(ctx context.Context) {
+func (h *heldServer) awaitHeldWork(ctx context.Context) {
 	select {
 	case <-ctx.Done():
-	case <-r.heldWork:
+	case <-h.heldWork:
 	case <-time.After(heldEvery):
 	}
 }
@@ -75,20 +91,20 @@ func (r *runner) awaitHeldWork(ctx context.Context) {
 // loadDue goes once through all aggregates of inbox_held, page by page, and puts the queues that are due into the
 // lanes. While the lanes are full, by count or by bytes, it waits for the workers. It returns the number of events
 // loaded.
-func (r *runner) loadDue(ctx context.Context) (loaded int, err error) {
+func (h *heldServer) loadDue(ctx context.Context) (loaded int, err error) {
 	after := ""
 	for ctx.Err() == nil {
-		here := r.lanes.census()
-		room := payloadBudget - r.lanes.bytes.Load()
+		here := h.lanes.census()
+		room := payloadBudget - h.lanes.bytes.Load()
 		if here.messages >= heldInMemory || room <= 0 {
-			r.awaitHeldWork(ctx)
+			h.awaitHeldWork(ctx)
 			continue
 		}
-		page, err := r.loadHeldPage(ctx, after, here, room)
+		page, err := h.loadHeldPage(ctx, after, here, room)
 		if err != nil {
 			return loaded, err
 		}
-		r.lanes.put(page.events...)
+		h.lanes.put(page.events...)
 		loaded += len(page.events)
 		if !page.full {
 			break
@@ -106,17 +122,17 @@ type heldPage struct {
 }
 
 // loadHeldPage loads the first events of the due queues in inbox_held, for one page of aggregates: those whose ids sort
-// behind after. It skips an aggregate that has a lane in here, the census of this runner's lanes. The page ends early
+// behind after. It skips an aggregate that has a lane in here, the census of the workers' lanes. The page ends early
 // with the queue whose payloads use up room, which is in bytes.
-func (r *runner) loadHeldPage(ctx context.Context, after string, here census, room int64) (page heldPage, err error) {
+func (h *heldServer) loadHeldPage(ctx context.Context, after string, here census, room int64) (page heldPage, err error) {
 	var due []string // the aggregates to load
 	opening := &pgx.Batch{}
-	opening.Queue(heldFronts, r.Name, after, heldAggregates, heldPerQueue).Query(func(rows pgx.Rows) (err error) {
+	opening.Queue(heldFronts, h.Name, after, heldAggregates, heldPerQueue).Query(func(rows pgx.Rows) (err error) {
 		page, due, err = chooseQueues(rows, here, room)
 		return err
 	})
-	err = r.transact(ctx, opening, func(tx pgx.Tx) (err error) {
-		page.events, err = r.loadQueues(ctx, tx, due)
+	err = h.transact(ctx, opening, func(tx pgx.Tx) (err error) {
+		page.events, err = h.loadQueues(ctx, tx, due)
 		return err
 	})
 	return page, err
@@ -143,7 +159,7 @@ func chooseQueues(rows pgx.Rows, here census, room int64) (page heldPage, due []
 }
 
 // loadQueues loads the first events of these aggregates' queues in inbox_held, in one round trip.
-func (r *runner) loadQueues(ctx context.Context, tx pgx.Tx, aggregates []string) (events []*delivery, err error) {
+func (h *heldServer) loadQueues(ctx context.Context, tx pgx.Tx, aggregates []string) (events []*delivery, err error) {
 	if len(aggregates) == 0 {
 		return nil, nil
 	}
@@ -153,7 +169,7 @@ func (r *runner) loadQueues(ctx context.Context, tx pgx.Tx, aggregates []string)
 	}
 	loads := &pgx.Batch{}
 	for _, aggregate := range aggregates {
-		loads.Queue(heldLoad, r.Name, aggregate, heldPerQueue).Query(collect)
+		loads.Queue(heldLoad, h.Name, aggregate, heldPerQueue).Query(collect)
 	}
 	err = tx.SendBatch(ctx, loads).Close()
 	return events, err

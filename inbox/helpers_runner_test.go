@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/sandbox"
 )
@@ -27,9 +29,9 @@ func database(t testing.TB, db DB, log *slog.Logger) *inboxdb.Database {
 	return opened
 }
 
-// runner returns a runner on the world's database that does nothing by itself, so that a test can take its steps one
-// by one. The world fills in what cfg leaves out.
-func (m *consumerWorld) runner(cfg Config) *runner {
+// idleService returns a service on the world's database that does nothing by itself, so that a test can take the steps
+// of its roles one by one. The world fills in what cfg leaves out.
+func (m *consumerWorld) idleService(cfg Config) *service {
 	cfg.Name = m.name
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	if cfg.DB == nil {
@@ -44,7 +46,30 @@ func (m *consumerWorld) runner(cfg Config) *runner {
 		gate: newGate(cfg.MaxPause), slots: make(chan struct{}, cfg.Concurrency),
 	}
 	m.t.Cleanup(s.repeats.flush)
-	return &runner{service: s, Log: s.Log, lanes: newLanes(), ending: make(chan struct{}), missed: make(chan struct{}, 1)}
+	return s
+}
+
+// workers returns those of inbox_held, which send no acks.
+func (m *consumerWorld) workers(cfg Config) *heldServer { return m.idleService(cfg).newHeldServer() }
+
+func (m *consumerWorld) retrier(cfg Config) *retrier {
+	s := m.idleService(cfg)
+	return &retrier{runner: s.newRunner(s.tableScope(), s.Log)}
+}
+
+// session returns one of the world's JetStream consumer, before its run.
+func (m *consumerWorld) session(cfg Config) *session {
+	m.t.Helper()
+	consumer, err := m.stream.Consumer(m.t.Context(), m.name)
+	m.must(err)
+	s := m.idleService(cfg)
+	return s.newSession(source{consumer: consumer, info: consumer.CachedInfo()}, s.Log)
+}
+
+// sessionWithoutServers returns a session for a test that asks no server, or sets a consumer of its own.
+func sessionWithoutServers(cfg Config) *session {
+	s := &service{Config: cfg}
+	return s.newSession(source{info: &jetstream.ConsumerInfo{}}, cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)))
 }
 
 // event returns the delivery of what publishNumbered stores, without a message of JetStream to ack.
@@ -69,7 +94,7 @@ func (m *consumerWorld) insertDead(d *delivery, reason string) {
 func (m *consumerWorld) insertHeld(events ...*delivery) {
 	m.t.Helper()
 	statements := &pgx.Batch{}
-	other := m.runner(Config{})
+	other := m.idleService(Config{})
 	for _, d := range events {
 		other.queueHold(statements, d, 0, 0)
 	}
@@ -77,7 +102,7 @@ func (m *consumerWorld) insertHeld(events ...*delivery) {
 }
 
 // loadHeld returns the events of inbox_held that are due.
-func (m *consumerWorld) loadHeld(r *runner) []*delivery {
+func (m *consumerWorld) loadHeld(r *heldServer) []*delivery {
 	m.t.Helper()
 	page, err := r.loadHeldPage(m.t.Context(), "", census{}, payloadBudget)
 	m.must(err)

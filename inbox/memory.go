@@ -20,17 +20,17 @@ type deliveredPayloads struct {
 
 // warnOfMemory warns, at most once an hour, if the payloads in the lanes exceed payloadBudget. It runs for each
 // delivery, because a backlog can exhaust the memory within a second.
-func (r *runner) warnOfMemory() {
-	bytes := r.payloads.bytes.Load()
+func (s *session) warnOfMemory() {
+	bytes := s.payloads.bytes.Load()
 	if bytes <= payloadBudget {
 		return
 	}
 	const warnEvery = time.Hour
 	// Several partitions can get here at once. Only the one that swaps the time logs the warning.
-	last := r.payloads.warnedAt.Load()
-	if time.Since(time.Unix(last, 0)) < warnEvery || !r.payloads.warnedAt.CompareAndSwap(last, time.Now().Unix()) {
+	last := s.payloads.warnedAt.Load()
+	if time.Since(time.Unix(last, 0)) < warnEvery || !s.payloads.warnedAt.CompareAndSwap(last, time.Now().Unix()) {
 		return
 	}
-	r.Log.Warn("the payloads of waiting events take more than 64 MiB, and only MaxAckPending limits them: "+
+	s.Log.Warn("the payloads of waiting events take more than 64 MiB, and only MaxAckPending limits them: "+
 		"if memory is short, lower it with nats consumer edit --max-pending", "bytes", bytes)
 }

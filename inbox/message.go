@@ -41,7 +41,7 @@ func (m *Message) Carrier() outbox.Carrier {
 	return c
 }
 
-// delivery is a message on its way through the runner. Its fields belong to whoever was handed it.
+// delivery is a message on its way through the workers. Its fields belong to whoever was handed it.
 type delivery struct {
 	Message
 	msg        jetstream.Msg // nil if the event comes from a table

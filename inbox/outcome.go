@@ -17,18 +17,18 @@ const (
 )
 
 // succeeded reports and acks events whose transaction has committed (I16).
-func (r *runner) succeeded(ctx context.Context, batch ...*delivery) {
+func (w *workers) succeeded(ctx context.Context, batch ...*delivery) {
 	for _, d := range batch {
-		r.repeats.finish(d.ID)
+		w.repeats.finish(d.ID)
 		switch {
 		case d.handled:
-			r.Observe(d.Message, Handled)
+			w.Observe(d.Message, Handled)
 		case d.discarded:
-			r.Observe(d.Message, Discarded)
-			r.failureLog(d, nil).Info("an event is in inbox_discarded", "reason", beforeStartReason)
+			w.Observe(d.Message, Discarded)
+			w.failureLog(d, nil).Info("an event is in inbox_discarded", "reason", beforeStartReason)
 		default:
-			r.Observe(d.Message, Duplicate)
+			w.Observe(d.Message, Duplicate)
 		}
 	}
-	r.ack(ctx, batch)
+	w.origin.ack(ctx, batch)
 }

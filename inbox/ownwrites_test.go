@@ -227,11 +227,11 @@ func TestDeadLetterAfterAHandlersCommitOutlastsItsContext(t *testing.T) {
 	type handler = func(context.Context, pgx.Tx, Message) error
 	for i, attempt := range []func(context.Context, handler){
 		func(ctx context.Context, handle handler) {
-			_ = m.runner(Config{Handle: handle}).process(ctx, []*delivery{m.event(0, 1)})
+			_ = m.workers(Config{Handle: handle}).process(ctx, []*delivery{m.event(0, 1)})
 		},
 		func(ctx context.Context, handle handler) {
 			m.must(AskRetry(ctx, m.pool, m.name, "e0"))
-			m.runner(Config{Handle: handle}).retryOne(ctx, request{ID: "e0"})
+			m.retrier(Config{Handle: handle}).retryOne(ctx, request{ID: "e0"})
 		},
 		func(ctx context.Context, handle handler) { _ = Retry(ctx, m.pool, m.name, "e0", handle) },
 	} {
@@ -254,7 +254,7 @@ func TestDeadLetterAfterAHandlersCommitOutlastsItsSession(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
 	m.breakWrites("INSERT ON inbox_dead", refusedStatement())
-	r := m.runner(Config{Handle: endingHandler(errors.New("out of stock"))})
+	r := m.workers(Config{Handle: endingHandler(errors.New("out of stock"))})
 	close(r.ending)
 	done := make(chan struct{})
 	go func() {
@@ -301,7 +301,7 @@ func TestFailedDiscardKeepsTheEvent(t *testing.T) {
 	}
 	m.expectDead("e0", 1, "out of stock")
 
-	r := m.runner(Config{})
+	r := m.workers(Config{})
 	r.served = &served{historyEnd: time.Now()}
 	history := m.event(1, 2)
 	history.Header.Set(outbox.HeaderRepaired, "true")
@@ -366,7 +366,7 @@ func TestFailedRestoreOfARequestIsReported(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	m.exec(`ALTER TABLE inbox_dead ADD CHECK (attempts > 0) NOT VALID`) // a request can be taken, and not be put back
-	r := m.runner(Config{Log: log.logger(), Handle: func(context.Context, pgx.Tx, Message) error {
+	r := m.retrier(Config{Log: log.logger(), Handle: func(context.Context, pgx.Tx, Message) error {
 		stop()
 		return ctx.Err()
 	}})

@@ -20,7 +20,7 @@ const retryEvery = 5 * time.Second
 // retryPatience is how long the retries of other aggregates wait for one.
 const retryPatience = time.Second
 
-// restoreTimeout bounds how long a stopping runner tries to put an interrupted request back.
+// restoreTimeout bounds how long a stopping retrier tries to put an interrupted request back.
 const restoreTimeout = 15 * time.Second
 
 // A request for a retry is stored in the column attempts: retryAsk turns n attempts into -1-n. retryTake negates that
@@ -85,7 +85,7 @@ func AskRetryAll(
 }
 
 // retrier serves retry requests in stream order, one after the other, so that a crash uses up a single request. It
-// leaves a slow retry running and goes on with other aggregates. It belongs to one goroutine.
+// leaves a slow retry running and goes on with other aggregates. Only the goroutine of serveRetries uses slow.
 type retrier struct {
 	*runner
 	slow     map[string]bool // the lanes of the retries that it has left running
@@ -105,7 +105,7 @@ type request struct {
 func (s *service) serveRetries(ctx context.Context) {
 	mostSlow := max(1, s.Concurrency/2) // the other transactions are for new events
 	r := &retrier{
-		runner: &runner{service: s, Log: s.Log, ending: make(chan struct{}), scope: s.tableScope()},
+		runner: s.newRunner(s.tableScope(), s.Log),
 		slow:   map[string]bool{}, finished: make(chan string, mostSlow),
 	}
 	context.AfterFunc(ctx, func() { close(r.ending) })
@@ -181,7 +181,7 @@ func (r *retrier) leaveRunning(asked request, served <-chan bool) {
 // retryOne handles a dead event once more, as requested, and reports whether to go on with the next request. It first
 // removes the request in a transaction of its own, so that an event which ends the process does not end the next one
 // too.
-func (r *runner) retryOne(ctx context.Context, asked request) bool {
+func (r *retrier) retryOne(ctx context.Context, asked request) bool {
 	id := asked.ID
 	if !r.takeSlot() {
 		return false
@@ -209,7 +209,7 @@ func (r *runner) retryOne(ctx context.Context, asked request) bool {
 
 // finishRetry reports the outcome of the retry of the dead event id, which has returned err. If the retry was
 // interrupted through no fault of the event, it puts the request back, and the next requests are not to be served now.
-func (r *runner) finishRetry(ctx context.Context, id string, d *delivery, err error, began time.Time) (goOn bool) {
+func (r *retrier) finishRetry(ctx context.Context, id string, d *delivery, err error, began time.Time) (goOn bool) {
 	if err == nil && d.handled {
 		r.Observe(d.Message, Handled)
 		r.Log.Info("a dead event was handled after all", "event_id", id)
@@ -236,7 +236,7 @@ func (r *runner) finishRetry(ctx context.Context, id string, d *delivery, err er
 }
 
 // handleDead is Retry with the service's handler. d has only an id, and gets the message from inbox_dead.
-func (r *runner) handleDead(ctx context.Context, d *delivery) error {
+func (r *retrier) handleDead(ctx context.Context, d *delivery) error {
 	a := &attempt{consumer: r.Name, event: d}
 	err := r.transaction(ctx, func(tx pgx.Tx) error {
 		return retryIn(ctx, tx, a, func(tx pgx.Tx) error { return r.call(ctx, tx, d) })
@@ -244,10 +244,10 @@ func (r *runner) handleDead(ctx context.Context, d *delivery) error {
 	return r.conclude(ctx, a, err)
 }
 
-// retryWasInterrupted reports whether a retry has failed through no fault of its event: the runner stops, the database
-// was unreachable, or the connection broke before the handler was called. After a lost connection it first waits for
-// the database.
-func (r *runner) retryWasInterrupted(ctx context.Context, d *delivery, err error, began time.Time) bool {
+// retryWasInterrupted reports whether a retry has failed through no fault of its event: the service stops, the
+// database was unreachable, or the connection broke before the handler was called. After a lost connection it first
+// waits for the database.
+func (r *retrier) retryWasInterrupted(ctx context.Context, d *delivery, err error, began time.Time) bool {
 	if ctx.Err() != nil {
 		return true
 	}
@@ -260,7 +260,7 @@ func (r *runner) retryWasInterrupted(ctx context.Context, d *delivery, err error
 }
 
 // restoreRequest puts the request for an interrupted retry back, also when ctx has ended.
-func (r *runner) restoreRequest(ctx context.Context, id string) {
+func (r *retrier) restoreRequest(ctx context.Context, id string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreTimeout)
 	defer cancel()
 	if _, err := r.updateDead(ctx, retryRestore, id); err != nil {
@@ -270,7 +270,7 @@ func (r *runner) restoreRequest(ctx context.Context, id string) {
 
 // updateDead runs a statement whose first argument is the consumer. matched with an error means that the commit is in
 // doubt.
-func (r *runner) updateDead(ctx context.Context, statement string, args ...any) (matched bool, err error) {
+func (r *retrier) updateDead(ctx context.Context, statement string, args ...any) (matched bool, err error) {
 	err = r.transaction(ctx, func(tx pgx.Tx) error {
 		tag, err := tx.Exec(ctx, statement, append([]any{r.Name}, args...)...)
 		matched = tag.RowsAffected() > 0

@@ -23,10 +23,12 @@ type service struct {
 	replica int32    // tells this call from all others
 	sources []source // Consumer, or Partitions
 
+	Consumer hidden // is nil with Partitions; a session has its own
+	DB       hidden // would not restore the settings that a handler has changed
+
 	db           *inboxdb.Database
-	DB           hidden // a transaction on it would not restore the settings that a handler has changed
-	extended     bool   // the database has all tables of DDL, not only the first three
-	keepsHistory bool   // inbox_consumers has the column history
+	extended     bool // the database has all tables of DDL, not only the first three
+	keepsHistory bool // inbox_consumers has the column history
 
 	gate     *gate
 	slots    chan struct{}  // one for each batch or retry in work
@@ -105,8 +107,8 @@ func runService(ctx context.Context, cfg Config, served *served) error {
 // that is not safe to use.
 func (s *service) openSources(ctx context.Context) error {
 	consumers := s.Partitions
-	if s.Consumer != nil {
-		consumers = []jetstream.Consumer{s.Consumer}
+	if s.Config.Consumer != nil {
+		consumers = []jetstream.Consumer{s.Config.Consumer}
 	}
 	for _, consumer := range consumers {
 		info, err := untilKnown(ctx, consumer.Info)
@@ -148,7 +150,7 @@ func (s *service) serve(outer context.Context) error {
 	if s.extended {
 		tasks.Go(func() { s.share(ctx, consume) })
 	}
-	if s.Consumer != nil { // otherwise share consumes the partitions
+	if s.Config.Consumer != nil { // otherwise share consumes the partitions
 		consume(ctx, s.sources[0])
 	}
 	tasks.Wait()

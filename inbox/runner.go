@@ -2,13 +2,41 @@ package inbox
 
 import (
 	"context"
+	"log/slog"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/consumer/inboxdb"
 )
+
+// runner runs marked transactions, and handlers in them. It is what the three roles have in common: a session, the
+// heldServer and the retrier. It is safe for concurrent use.
+type runner struct {
+	*service
+	Log      *slog.Logger  // in place of that of Config; it may name a partition
+	scope    int32         // marks its transactions; see takeover_evict.go
+	identity atomic.Int32  // likewise, and 0 outside a session; a restart of an older NATS server changes it
+	ending   chan struct{} // closed when no more work is to begin
+}
+
+func (s *service) newRunner(scope int32, log *slog.Logger) *runner {
+	return &runner{service: s, Log: log, scope: scope, ending: make(chan struct{})}
+}
+
+// takeSlot waits until Concurrency allows one more transaction. It reports false if the runner ends first.
+func (r *runner) takeSlot() bool {
+	select {
+	case r.slots <- struct{}{}:
+		return true
+	case <-r.ending:
+		return false
+	}
+}
+
+func (r *runner) freeSlot() { <-r.slots }
 
 // transact runs statements and then do, if it is not nil, in a transaction with this runner's mark, and commits; see
 // DoMarked of inboxdb. With a Timeout it also limits how long the transaction may be idle.

@@ -23,7 +23,7 @@ func TestHeldCheckSeesWhatTheClaimHasWaitedFor(t *testing.T) {
 	batch := []*delivery{m.event(0, 1), m.event(1, 1)}
 	other := m.openTransaction(claim, m.name, "e0")
 	m.execIn(other, deadInsert, deadRow(m.name, batch[0], "e0", "out of stock", 1)...)
-	r := m.runner(Config{Hold: true})
+	r := m.workers(Config{Hold: true})
 	result := m.beginBlocked(func() error { return r.process(t.Context(), batch) })
 	m.must(other.Commit(t.Context()))
 	if err := result(); !errors.As(err, new(heldError)) {
@@ -53,7 +53,7 @@ func TestBatchLocksInSortedOrder(t *testing.T) {
 				d.deliveries = c.deliveries
 			}
 			other := m.openTransaction(c.lock, m.name, c.first)
-			result := m.beginBlocked(func() error { return m.runner(Config{}).process(t.Context(), batch) })
+			result := m.beginBlocked(func() error { return m.workers(Config{}).process(t.Context(), batch) })
 			m.execIn(other, c.lock, m.name, c.second)
 			m.must(other.Rollback(t.Context()))
 			m.must(result())
@@ -90,7 +90,7 @@ func TestCrashNoteReplacesNoDeadLetter(t *testing.T) {
 	suspect := m.event(0, 1)
 	suspect.deliveries = suspicious
 	other := m.openTransaction(claim, m.name, "e0")
-	result := m.beginBlocked(func() error { return m.runner(Config{}).process(t.Context(), []*delivery{suspect}) })
+	result := m.beginBlocked(func() error { return m.workers(Config{}).process(t.Context(), []*delivery{suspect}) })
 	m.execIn(other, deadInsert, deadRow(m.name, suspect, "e0", "out of stock", 1)...)
 	m.must(other.Commit(t.Context()))
 	m.must(result())
@@ -106,7 +106,7 @@ func TestStopWhileANoteMayStillBeDeleted(t *testing.T) {
 	suspect.deliveries = suspicious
 	m.exec(deadInsert, deadRow(m.name, suspect, "e0", inboxrow.NoteMark, 1)...)
 	log := &logBuffer{}
-	r := m.runner(Config{Log: log.logger()})
+	r := m.workers(Config{Log: log.logger()})
 	r.lanes.put(suspect)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -129,7 +129,7 @@ func TestLockedFrontKeepsItsQueueInTheTable(t *testing.T) {
 	m.openTransaction(`DELETE FROM inbox_held WHERE consumer = $1 AND event_id = 'e0'`, m.name)
 	var page heldPage
 	m.doUnblocked(func() (err error) {
-		page, err = m.runner(Config{}).loadHeldPage(t.Context(), "", census{}, payloadBudget)
+		page, err = m.workers(Config{}).loadHeldPage(t.Context(), "", census{}, payloadBudget)
 		return err
 	})
 	if got := idsOf(page.events); !slices.Equal(got, []string{"e1", "e3"}) {
@@ -150,7 +150,7 @@ func TestHoldKeepsWhatAnotherReplicaHasWritten(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
 	m.insertHeld(m.event(0, 1))
-	r := m.runner(Config{Hold: true})
+	r := m.workers(Config{Hold: true})
 	loaded := m.loadHeld(r)
 	m.exec(`UPDATE inbox_held SET attempts = 7 WHERE consumer = $1`, m.name)
 	for _, d := range append(loaded, m.event(0, 1)) {
@@ -172,7 +172,7 @@ func TestRequestIsTakenOnce(t *testing.T) {
 	m.askRetries("a1")
 	other := m.openTransaction(retryTake, m.name, "a1")
 	result := m.beginBlocked(func() error {
-		m.runner(Config{}).retryOne(t.Context(), request{ID: "a1"})
+		m.retrier(Config{}).retryOne(t.Context(), request{ID: "a1"})
 		return nil
 	})
 	m.must(other.Commit(t.Context()))
@@ -189,7 +189,7 @@ func TestRetryOfAFinishedEventDoesNothing(t *testing.T) {
 	m := openConsumerWorld(t)
 	m.askRetries("a1")
 	other := m.openTransaction(claim, m.name, "a1")
-	r := m.runner(Config{Observe: func(_ Message, outcome Outcome) { t.Errorf("the outcome is %s", outcome) }})
+	r := m.retrier(Config{Observe: func(_ Message, outcome Outcome) { t.Errorf("the outcome is %s", outcome) }})
 	result := m.beginBlocked(func() error {
 		if !r.retryOne(t.Context(), request{ID: "a1"}) {
 			return errors.New("the next requests are not served")
@@ -235,7 +235,7 @@ func TestRequestOutlastsASecondOne(t *testing.T) {
 			_, err := AskRetryAll(t.Context(), m.pool, m.name, nil)
 			m.must(err)
 		},
-		"restore": func() { m.runner(Config{}).restoreRequest(t.Context(), "e0") },
+		"restore": func() { m.retrier(Config{}).restoreRequest(t.Context(), "e0") },
 	} {
 		again()
 		if dead := m.dead(); !dead[0].Asked {
@@ -253,13 +253,13 @@ func TestOnlyTheFirstEventOfAnAggregateHasANote(t *testing.T) {
 	for _, d := range batch {
 		d.deliveries = suspicious
 	}
-	r := m.runner(Config{Handle: failing(set())})
-	m.must((&crashNotes{runner: r, batch: batch}).write(t.Context()))
+	r := m.workers(Config{Handle: failing(set())})
+	m.must((&crashNotes{workers: r.workers, batch: batch}).write(t.Context()))
 	m.expectDead("e0", 1, inboxrow.NoteMark)
 	m.expectRows(Table, 0)
 
 	m.must(AskRetry(t.Context(), m.pool, m.name, "e0"))
-	r.retryOne(t.Context(), request{ID: "e0"})
+	(&retrier{runner: r.runner}).retryOne(t.Context(), request{ID: "e0"})
 	m.expectDead("e0", 2, inboxrow.NoteMark+"out of stock")
 }
 
@@ -274,7 +274,7 @@ func TestLockedNoteStallsNoRetry(t *testing.T) {
 	m.openTransaction(deadDelete, m.name, "e0")
 	var requests []request
 	m.doUnblocked(func() (err error) {
-		requests, err = (&retrier{runner: m.runner(Config{})}).readRequests(t.Context())
+		requests, err = m.retrier(Config{}).readRequests(t.Context())
 		return err
 	})
 	if len(requests) != 1 {
@@ -287,7 +287,7 @@ func TestLockedNoteStallsNoRetry(t *testing.T) {
 func TestLeaveKeepsTheHeartbeatsOfOthers(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
-	r := m.runner(Config{})
+	r := m.workers(Config{})
 	m.exec(`INSERT INTO inbox_replicas VALUES ($1, $2, '', 0, now()), ($1, 2, '', 0, now()), ($1, 3, '', 0, now() - interval '2 days')`,
 		m.name, r.replica)
 	sandbox.WaitFor(t, limit, "the replica has left", func() (bool, error) {
@@ -307,7 +307,7 @@ func TestHistoryKeepsWhatAnotherReplicaAdds(t *testing.T) {
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
 	m.must(err)
 	seen := observation{first: consumer.CachedInfo(), last: consumer.CachedInfo()}
-	r := m.runner(Config{})
+	r := m.workers(Config{})
 	histories, err := r.saveHistory(t.Context(), seen)
 	m.must(err)
 
@@ -332,7 +332,7 @@ func TestHistoryKeepsWhatAnotherReplicaAdds(t *testing.T) {
 func TestLateWriteLowersNothing(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
-	r := m.runner(Config{})
+	r := m.session(Config{})
 	r.info = &jetstream.ConsumerInfo{Stream: m.name, Name: m.name}
 	pruning := PruneConfig{DB: m.pool, Name: m.name}
 	for _, n := range []int{9, 1} {

@@ -139,7 +139,7 @@ func (s *service) beat(ctx context.Context) (live []member) {
 }
 
 // reachesBroker reports whether JetStream answers a request about one of the partitions. The answer that the partition
-// was deleted counts too: the replica must still take its share, so that the partition's runner reports the deletion.
+// was deleted counts too: the replica must still take its share, so that the partition's session reports the deletion.
 func (s *service) reachesBroker(ctx context.Context) bool {
 	_, err := s.Partitions[int(s.replica)%len(s.Partitions)].Info(ctx)
 	return err == nil || gone(err)

@@ -7,8 +7,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// witnesses is what countMissing needs of JetStream and the database. A runner implements it, and so does the model of
-// a takeover in the tests.
+// witnesses is what countMissing needs of JetStream and the database. A session implements it, and so does the model
+// of a takeover in the tests.
 type witnesses interface {
 	consumerInfo(ctx context.Context) (*jetstream.ConsumerInfo, error)
 	// recorded returns the events that some session has processed, set aside or held, each with the outcome of this

@@ -31,7 +31,7 @@ const (
 		SELECT replica::oid FROM inbox_replicas WHERE consumer = $3 AND seen_at < now() - make_interval(secs => $4))`
 )
 
-// watchEvery is the time between two looks at a runner's lanes.
+// watchEvery is the time between two looks at a session's lanes.
 const watchEvery = time.Second
 
 // scopeOf hashes names into the first key of an advisory lock.
@@ -49,20 +49,20 @@ func (s *service) tableScope() int32 { return scopeOf("tables", s.Name, "") }
 // watch looks at the lanes periodically until ctx ends, for two purposes. It warns, at most once a minute, if events
 // that are stuck use up MaxAckPending. And if its work seems blocked after this replica has had the pin for EvictAfter,
 // it ends the transactions of the replicas that have lost the pin.
-func (r *runner) watch(ctx context.Context) {
+func (s *session) watch(ctx context.Context) {
 	var before census
 	var reported time.Time
 	for wait(ctx.Done(), watchEvery) {
-		now := r.lanes.census()
-		if time.Since(reported) > time.Minute && r.reportMaxAckPending(before, now) {
+		now := s.lanes.census()
+		if time.Since(reported) > time.Minute && s.reportMaxAckPending(before, now) {
 			reported = time.Now()
 		}
 		// A worker, or the count of a takeover, may be waiting for the locks of an earlier replica.
 		mayBeBlocked := now.busy >= watchEvery || before.paused && now.paused
 		before = now
-		if r.pinned && mayBeBlocked && r.overdue() {
-			if holds, err := r.holdsPin(ctx); err == nil && holds { // a replaced replica must not evict its successor
-				r.evict(ctx, evictOthers, r.scope, r.replica, r.identity.Load())
+		if s.pinned && mayBeBlocked && s.overdue() {
+			if holds, err := s.holdsPin(ctx); err == nil && holds { // a replaced replica must not evict its successor
+				s.evict(ctx, evictOthers, s.scope, s.replica, s.identity.Load())
 			}
 		}
 	}
@@ -70,13 +70,13 @@ func (r *runner) watch(ctx context.Context) {
 
 // reportMaxAckPending logs a warning if two successive looks at the lanes show that stuck events use up MaxAckPending,
 // so that JetStream delivers no more. It returns whether it has logged one.
-func (r *runner) reportMaxAckPending(before, now census) bool {
-	switch maxAckPending := r.info.Config.MaxAckPending; {
+func (s *session) reportMaxAckPending(before, now census) bool {
+	switch maxAckPending := s.info.Config.MaxAckPending; {
 	case stalledByRollout(before, now, maxAckPending):
-		r.Log.Warn("events that wait for a newer replica fill the consumer's window (MaxAckPending), "+
+		s.Log.Warn("events that wait for a newer replica fill the consumer's window (MaxAckPending), "+
 			"so all subjects are stalled: "+restartAdvice, "waiting", now.withoutHandler)
 	case fillsMaxAckPending(before, now, maxAckPending):
-		r.eventLog(now.front).Warn("one aggregate fills the consumer's window (MaxAckPending), "+
+		s.eventLog(now.front).Warn("one aggregate fills the consumer's window (MaxAckPending), "+
 			"so all others wait for this event: Config.Hold prevents that",
 			"aggregate_id", now.front.AggregateID, "waiting", now.longest)
 	default:
@@ -99,15 +99,15 @@ func fillsMaxAckPending(before, now census, maxAckPending int) bool {
 }
 
 // overdue reports whether earlier replicas have had their time to finish.
-func (r *runner) overdue() bool {
-	own := r.pinPeriod.Load()
-	return r.EvictAfter > 0 && own != nil && time.Since(own.since) >= r.EvictAfter
+func (s *session) overdue() bool {
+	own := s.pinPeriod.Load()
+	return s.EvictAfter > 0 && own != nil && time.Since(own.since) >= s.EvictAfter
 }
 
 // evictSilent ends the transactions on held and retried events of replicas that have stopped their heartbeats.
-func (r *runner) evictSilent(ctx context.Context) {
-	for r.EvictAfter > 0 && wait(ctx.Done(), min(r.EvictAfter, serverMaxPause)) {
-		r.evict(ctx, evictUnseen, r.scope, r.replica, r.Name, max(r.EvictAfter, liveFor).Seconds())
+func (h *heldServer) evictSilent(ctx context.Context) {
+	for h.EvictAfter > 0 && wait(ctx.Done(), min(h.EvictAfter, serverMaxPause)) {
+		h.evict(ctx, evictUnseen, h.scope, h.replica, h.Name, max(h.EvictAfter, liveFor).Seconds())
 	}
 }
 

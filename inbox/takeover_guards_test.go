@@ -21,8 +21,8 @@ func pinnedTo(pin string) *jetstream.ConsumerInfo {
 	return &jetstream.ConsumerInfo{PriorityGroups: []jetstream.PriorityGroupState{{PinnedClientID: pin}}}
 }
 
-// givePin makes a runner believe that it has had the pin for long.
-func givePin(r *runner) {
+// givePin makes a session believe that it has had the pin for long.
+func givePin(r *session) {
 	r.pinned = true
 	r.pinPeriod.Store(&pinPeriod{pin: "own"})
 }
@@ -53,7 +53,7 @@ func TestEventThatLeavesInboxHeldIsRecorded(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
 	m.insertHeld(m.event(0, 1))
-	r := m.runner(Config{DB: m.poolOf(m.url + "&default_query_exec_mode=exec")}) // to prepare a statement takes its locks
+	r := m.session(Config{DB: m.poolOf(m.url + "&default_query_exec_mode=exec")}) // to prepare a statement takes its locks
 	other := m.openTransaction(`LOCK inbox_held`)
 	var recorded map[*delivery]Outcome
 	result := m.beginBlocked(func() (err error) {
@@ -80,7 +80,7 @@ func TestOnlyTheHeldMessageItselfIsRecorded(t *testing.T) {
 	ofAnotherStream := m.event(0, 1)
 	ofAnotherStream.Stream = "OTHER"
 	ofANeighbour := m.event(1, 1)
-	recorded, err := m.runner(Config{}).recorded(t.Context(), []*delivery{held, laterCopy, ofAnotherStream, ofANeighbour})
+	recorded, err := m.session(Config{}).recorded(t.Context(), []*delivery{held, laterCopy, ofAnotherStream, ofANeighbour})
 	m.must(err)
 	if len(recorded) != 1 || recorded[held] != Held {
 		t.Errorf("the records are %v", recorded)
@@ -92,9 +92,9 @@ func TestOnlyTheHeldMessageItselfIsRecorded(t *testing.T) {
 func TestEachMissedDeliveryIsFollowedByACount(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := &runner{Log: (&logBuffer{}).logger(), lanes: newLanes(), missed: make(chan struct{}, 1)}
+		r := sessionWithoutServers(Config{})
 		answers := make(chan *jetstream.ConsumerInfo)
-		r.Consumer = answering{info: func() (*jetstream.ConsumerInfo, error) { return <-answers, nil }}
+		r.consumer = answering{info: func() (*jetstream.ConsumerInfo, error) { return <-answers, nil }}
 		ctx, end := context.WithCancel(t.Context())
 		defer end()
 		r.missedDelivery()
@@ -158,7 +158,7 @@ func TestOnlyThePinnedReplicaEvicts(t *testing.T) {
 	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	log := &logBuffer{}
-	r := m.runner(Config{Log: log.logger()})
+	r := m.session(Config{Log: log.logger()})
 	givePin(r)
 	r.info = &jetstream.ConsumerInfo{}
 	r.scope = 1
@@ -167,7 +167,7 @@ func TestOnlyThePinnedReplicaEvicts(t *testing.T) {
 	other := m.openTransaction(markTransaction, r.scope, r.identity.Load(), r.replica+1)
 
 	var questions atomic.Int64
-	r.Consumer = answering{info: func() (*jetstream.ConsumerInfo, error) {
+	r.consumer = answering{info: func() (*jetstream.ConsumerInfo, error) {
 		switch questions.Add(1) {
 		case 1:
 			return pinnedTo("other"), nil
@@ -197,8 +197,7 @@ func TestOnlySilentReplicasAreEvicted(t *testing.T) {
 	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	log := &logBuffer{}
-	r := m.runner(Config{Log: log.logger(), EvictAfter: 10 * time.Millisecond})
-	r.scope = r.tableScope()
+	r := m.workers(Config{Log: log.logger(), EvictAfter: 10 * time.Millisecond})
 	const live, silent = 2, 3
 	m.exec(`INSERT INTO inbox_replicas VALUES ($1, $2, '', 0, now() - interval '1 hour'), ($1, $3, '', 0, now() + interval '1 hour'),
 		($1, $4, '', 0, now() - interval '1 hour'), ('other', $3, '', 0, now() - interval '1 hour')`, m.name, r.replica, live, silent)
@@ -228,17 +227,13 @@ func TestReplacedReplicaFreesNoPin(t *testing.T) {
 	m.start(Config{})
 	m.publishMany(1, 1)
 	m.settled()
-	consumer, err := m.stream.Consumer(t.Context(), m.name)
-	m.must(err)
-	replaced := m.runner(Config{Stream: m.stream})
+	replaced := m.session(Config{Stream: m.stream})
 	givePin(replaced)
-	replaced.Consumer = consumer
-	replaced.info = consumer.CachedInfo()
 	finished := make(chan struct{})
 	close(finished)
 
 	replaced.handOver(t.Context(), finished)
-	after, err := consumer.Info(t.Context())
+	after, err := replaced.consumer.Info(t.Context())
 	m.must(err)
 	want := replaced.info.PriorityGroups[0].PinnedClientID
 	if got := after.PriorityGroups[0].PinnedClientID; got != want || want == "" {
@@ -272,9 +267,10 @@ func TestAckDeadlinesAreExtendedOnlyWithThePin(t *testing.T) {
 		"no answer": {pinned: true, unanswered: context.DeadlineExceeded},
 		"unpinned":  {answer: &jetstream.ConsumerInfo{}, extensions: 1},
 	} {
-		r := &runner{lanes: newLanes(), pinned: c.pinned}
+		r := sessionWithoutServers(Config{})
+		r.pinned = c.pinned
 		r.pinPeriod.Store(&pinPeriod{pin: "own"})
-		r.Consumer = answering{info: func() (*jetstream.ConsumerInfo, error) { return c.answer, c.unanswered }}
+		r.consumer = answering{info: func() (*jetstream.ConsumerInfo, error) { return c.answer, c.unanswered }}
 		msg := &countsExtensions{}
 		r.lanes.put(&delivery{msg: msg})
 		if err := r.extendOlder(t.Context(), time.Second); !errors.Is(err, c.want) || msg.extensions != c.extensions {
@@ -296,7 +292,7 @@ func TestEvictionWaitsForEvictAfter(t *testing.T) {
 		"no delivery": {time.Hour, nil, false},
 		"turned off":  {-1, &pinPeriod{}, false},
 	} {
-		r := &runner{service: &service{Config: Config{EvictAfter: c.evictAfter}}}
+		r := sessionWithoutServers(Config{EvictAfter: c.evictAfter})
 		r.pinPeriod.Store(c.period)
 		if got := r.overdue(); got != c.want {
 			t.Errorf("%s: overdue is %t", name, got)
@@ -307,7 +303,7 @@ func TestEvictionWaitsForEvictAfter(t *testing.T) {
 // A delivery with a second pin shows that another replica may have had events in between, so it ends the session.
 func TestSessionHasOnePin(t *testing.T) {
 	t.Parallel()
-	r := &runner{}
+	r := sessionWithoutServers(Config{})
 	for i, c := range []struct {
 		pin  string
 		want bool

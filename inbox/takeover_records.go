@@ -38,17 +38,17 @@ func (r records) outcomeOf(d *delivery) (outcome Outcome, finished bool) {
 	return Duplicate, claimed
 }
 
-func (r *runner) consumerInfo(ctx context.Context) (*jetstream.ConsumerInfo, error) {
-	return r.Consumer.Info(ctx)
+func (s *session) consumerInfo(ctx context.Context) (*jetstream.ConsumerInfo, error) {
+	return s.consumer.Info(ctx)
 }
 
-func (r *runner) recorded(ctx context.Context, events []*delivery) (map[*delivery]Outcome, error) {
+func (s *session) recorded(ctx context.Context, events []*delivery) (map[*delivery]Outcome, error) {
 	found := records{held: map[heldKey]bool{}, claims: map[string]fingerprint{}}
 	// The question has no deadline, which would cost it its place in the queue of a busy pool.
-	slow := time.AfterFunc(questionTimeout, func() { r.warnOfNoRecords(ctx, "the question waits for a connection or a lock") })
+	slow := time.AfterFunc(questionTimeout, func() { s.warnOfNoRecords(ctx, "the question waits for a connection or a lock") })
 	defer slow.Stop()
-	if err := r.findRecords(ctx, events, found); err != nil {
-		r.warnOfNoRecords(ctx, err.Error())
+	if err := s.findRecords(ctx, events, found); err != nil {
+		s.warnOfNoRecords(ctx, err.Error())
 		return nil, err
 	}
 	outcomes := map[*delivery]Outcome{}
@@ -61,19 +61,19 @@ func (r *runner) recorded(ctx context.Context, events []*delivery) (map[*deliver
 }
 
 // warnOfNoRecords tells why a takeover stalls. The workers are paused, so no other line would.
-func (r *runner) warnOfNoRecords(ctx context.Context, reason string) {
+func (s *session) warnOfNoRecords(ctx context.Context, reason string) {
 	if ctx.Err() == nil {
-		r.repeatedLog().Warn("the database does not tell which events are done, so the consumer keeps waiting", "reason", reason)
+		s.repeatedLog().Warn("the database does not tell which events are done, so the consumer keeps waiting", "reason", reason)
 	}
 }
 
 // findRecords adds the records of some events to found. The database refuses the whole question if its encoding lacks a
 // character of one id. Such an id has no record, so findRecords halves the events until that one is alone.
-func (r *runner) findRecords(ctx context.Context, events []*delivery, found records) error {
+func (s *session) findRecords(ctx context.Context, events []*delivery, found records) error {
 	if len(events) == 0 {
 		return nil
 	}
-	err := r.readRecords(ctx, events, found)
+	err := s.readRecords(ctx, events, found)
 	if !unstorable(err) {
 		return err
 	}
@@ -81,14 +81,14 @@ func (r *runner) findRecords(ctx context.Context, events []*delivery, found reco
 		return nil
 	}
 	half := len(events) / 2
-	if err := r.findRecords(ctx, events[:half], found); err != nil {
+	if err := s.findRecords(ctx, events[:half], found); err != nil {
 		return err
 	}
-	return r.findRecords(ctx, events[half:], found)
+	return s.findRecords(ctx, events[half:], found)
 }
 
 // readRecords reads inbox_held before processed_events, because that is the way in which an event moves.
-func (r *runner) readRecords(ctx context.Context, events []*delivery, found records) error {
+func (s *session) readRecords(ctx context.Context, events []*delivery, found records) error {
 	var ids []string
 	for _, d := range events {
 		ids = append(ids, d.recordID())
@@ -98,9 +98,9 @@ func (r *runner) readRecords(ctx context.Context, events []*delivery, found reco
 	}
 	statements := &pgx.Batch{}
 	claimsQuery := bareClaimsSelect
-	if r.extended {
+	if s.extended {
 		claimsQuery = fingerprintSelect
-		statements.Queue(heldSelect, r.Name, ids).Query(func(rows pgx.Rows) error {
+		statements.Queue(heldSelect, s.Name, ids).Query(func(rows pgx.Rows) error {
 			keys, err := pgx.CollectRows(rows, pgx.RowToStructByPos[heldKey])
 			for _, key := range keys {
 				found.held[key] = true
@@ -108,17 +108,17 @@ func (r *runner) readRecords(ctx context.Context, events []*delivery, found reco
 			return err
 		})
 	}
-	statements.Queue(claimsQuery, r.Name, ids).Query(func(rows pgx.Rows) error {
+	statements.Queue(claimsQuery, s.Name, ids).Query(func(rows pgx.Rows) error {
 		claims, err := scanFingerprints(rows)
 		maps.Copy(found.claims, claims)
 		return err
 	})
-	return r.transact(ctx, statements, nil)
+	return s.transact(ctx, statements, nil)
 }
 
-func (r *runner) dismiss(ctx context.Context, recorded map[*delivery]Outcome) {
+func (s *session) dismiss(ctx context.Context, recorded map[*delivery]Outcome) {
 	for d, outcome := range recorded {
-		r.Observe(d.Message, outcome)
+		s.Observe(d.Message, outcome)
 	}
-	r.ack(ctx, slices.Collect(maps.Keys(recorded)))
+	s.ack(ctx, slices.Collect(maps.Keys(recorded)))
 }

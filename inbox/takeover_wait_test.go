@@ -25,7 +25,8 @@ func TestEndOfASessionDoesNotResume(t *testing.T) {
 	waitCalls(t, calls, 1) // another process has the event
 
 	log := &logBuffer{}
-	r := &runner{Consumer: consumer, Log: log.logger(), lanes: newLanes(), missed: make(chan struct{}, 1)}
+	r := sessionWithoutServers(Config{Log: log.logger()})
+	r.consumer = consumer
 	r.missedDelivery()
 	ctx, end := context.WithCancel(t.Context())
 	ended := make(chan struct{})
@@ -62,12 +63,13 @@ func TestWaitCountsOnlyObservedTime(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			r := &runner{Log: (&logBuffer{}).logger(), lanes: newLanes(), Consumer: answering{info: func() (*jetstream.ConsumerInfo, error) {
+			r := sessionWithoutServers(Config{})
+			r.consumer = answering{info: func() (*jetstream.ConsumerInfo, error) {
 				if since := time.Since(began); since > 0 && since < absence {
 					return away()
 				}
 				return oneMissing("own")
-			}}}
+			}}
 			r.pinPeriod.Store(&pinPeriod{pin: "own"})
 			r.awaitUnacked(t.Context(), patience)
 			if waited := time.Since(began) - absence; (waited - patience).Abs() > patience/4 {

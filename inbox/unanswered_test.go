@@ -21,7 +21,7 @@ func TestFirstLookWaitsForTheHistory(t *testing.T) {
 			t.Parallel()
 			m, first := openQuietConsumerWorld(t)
 			m.must(first.stop())
-			r, from := m.idleRunner()
+			r, from := m.idleSession()
 			_, err := r.saveHistory(t.Context(), observation{first: from.info, last: from.info, caughtUp: 3})
 			m.must(err)
 			if want != "" {
