@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
-
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/consumer/inboxdb"
@@ -52,10 +51,7 @@ func (m *consumerWorld) idleService(cfg Config) *service {
 // workers returns those of inbox_held, which send no acks.
 func (m *consumerWorld) workers(cfg Config) *heldServer { return m.idleService(cfg).newHeldServer() }
 
-func (m *consumerWorld) retrier(cfg Config) *retrier {
-	s := m.idleService(cfg)
-	return &retrier{runner: s.newRunner(s.tableScope(), s.Log)}
-}
+func (m *consumerWorld) retrier(cfg Config) *retrier { return m.idleService(cfg).newRetrier() }
 
 // session returns one of the world's JetStream consumer, before its run.
 func (m *consumerWorld) session(cfg Config) *session {

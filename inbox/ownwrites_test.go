@@ -224,24 +224,21 @@ func TestDeadLetterAfterAHandlersCommitIsWrittenAgain(t *testing.T) {
 func TestDeadLetterAfterAHandlersCommitOutlastsItsContext(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
-	type handler = func(context.Context, pgx.Tx, Message) error
-	for i, attempt := range []func(context.Context, handler){
-		func(ctx context.Context, handle handler) {
-			_ = m.workers(Config{Handle: handle}).process(ctx, []*delivery{m.event(0, 1)})
-		},
-		func(ctx context.Context, handle handler) {
+	for i, attempt := range []func(context.Context, *service){
+		func(ctx context.Context, s *service) { _ = s.newHeldServer().process(ctx, []*delivery{m.event(0, 1)}) },
+		func(ctx context.Context, s *service) {
 			m.must(AskRetry(ctx, m.pool, m.name, "e0"))
-			m.retrier(Config{Handle: handle}).retryOne(ctx, request{ID: "e0"})
+			s.newRetrier().retryOne(ctx, request{ID: "e0"})
 		},
-		func(ctx context.Context, handle handler) { _ = Retry(ctx, m.pool, m.name, "e0", handle) },
+		func(ctx context.Context, s *service) { _ = Retry(ctx, m.pool, m.name, "e0", s.Handle) },
 	} {
 		ctx, stop := context.WithCancel(t.Context())
 		failure := fmt.Errorf("failure %d", i)
-		attempt(ctx, func(ctx context.Context, tx pgx.Tx, _ Message) error {
+		attempt(ctx, m.idleService(Config{Handle: func(ctx context.Context, tx pgx.Tx, _ Message) error {
 			m.must(tx.Commit(ctx))
 			stop()
 			return failure
-		})
+		}}))
 		stop()
 		if dead := m.dead(); len(dead) != 1 || !strings.Contains(dead[0].Reason, failure.Error()) || dead[0].Asked {
 			t.Fatalf("after %v, dead: %+v", failure, dead)

@@ -89,7 +89,16 @@ func AskRetryAll(
 type retrier struct {
 	*runner
 	slow     map[string]bool // the lanes of the retries that it has left running
-	finished chan string     // lanes of slow
+	finished chan string     // lanes of slow; its capacity is how many may be slow
+}
+
+func (s *service) newRetrier() *retrier {
+	mostSlow := max(1, s.Concurrency/2) // the other transactions are for new events
+	return &retrier{
+		runner:   s.newRunner(s.tableScope(), s.Log),
+		slow:     map[string]bool{},
+		finished: make(chan string, mostSlow),
+	}
 }
 
 // request is a dead event that somebody wants to be handled once more.
@@ -103,11 +112,7 @@ type request struct {
 // periodically, unless another replica serves them (follows), or too many slow retries are still running. At the end it
 // waits for those.
 func (s *service) serveRetries(ctx context.Context) {
-	mostSlow := max(1, s.Concurrency/2) // the other transactions are for new events
-	r := &retrier{
-		runner: s.newRunner(s.tableScope(), s.Log),
-		slow:   map[string]bool{}, finished: make(chan string, mostSlow),
-	}
+	r := s.newRetrier()
 	context.AfterFunc(ctx, func() { close(r.ending) })
 	handling, release := s.handling(ctx)
 	defer release()
@@ -115,7 +120,7 @@ func (s *service) serveRetries(ctx context.Context) {
 		for len(r.finished) > 0 {
 			delete(r.slow, <-r.finished)
 		}
-		mayServe := len(r.slow) < mostSlow && !s.follows.Load()
+		mayServe := len(r.slow) < cap(r.finished) && !s.follows.Load()
 		if mayServe && r.retryPage(handling) {
 			continue
 		}

@@ -259,7 +259,7 @@ func TestOnlyTheFirstEventOfAnAggregateHasANote(t *testing.T) {
 	m.expectRows(Table, 0)
 
 	m.must(AskRetry(t.Context(), m.pool, m.name, "e0"))
-	(&retrier{runner: r.runner}).retryOne(t.Context(), request{ID: "e0"})
+	r.newRetrier().retryOne(t.Context(), request{ID: "e0"})
 	m.expectDead("e0", 2, inboxrow.NoteMark+"out of stock")
 }
 
