@@ -110,22 +110,18 @@ func (l *lasting) open(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := l.awaitConsumers(ctx); err != nil {
-		return err
-	}
-	// If two replicas create their JetStream consumer at once, a cluster can tell one of them that it does not exist.
-	return l.scaleUp(ctx, l.service(healthyService))
+	return l.awaitConsumers(ctx)
 }
 
 func (f lastingFault) services() []serviceKind {
 	kinds := []serviceKind{
 		{Name: faultyService, Hold: f.Hold, Partitions: f.Partitions, Fault: f.Handler},
-		{Name: healthyService, Hold: f.Hold, Partitions: f.Partitions, Fault: flaky},
+		{Name: healthyService, Hold: f.Hold, Partitions: f.Partitions, Fault: flaky, Replicas: 2},
 		{Name: newcomerService, Topics: []string{"refund"}, WithoutHistory: true},
 	}
 	for i := range kinds {
 		k := &kinds[i]
-		k.Replicas = 1
+		k.Replicas = max(k.Replicas, 1)
 		k.SpedUp = true
 		k.Concurrency = 4
 		k.AckWait = 4 * time.Second
