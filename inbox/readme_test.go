@@ -12,7 +12,7 @@ import (
 )
 
 // This is the consumer of relay's README.
-func ExampleServe_shipping() {
+func ExampleServe() {
 	ctx := context.Background()
 	ship := func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 		_, err := tx.Exec(ctx, "INSERT INTO shipments (details) VALUES ($1)", m.Data)
