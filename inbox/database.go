@@ -66,11 +66,11 @@ func (s *service) inspect(ctx context.Context) error {
 	if !s.extended && (s.Hold || len(s.Partitions) > 0) {
 		return fmt.Errorf("with Hold or Partitions, inbox_held and the tables after it are needed: %w", ErrTables)
 	}
-	lost, err := s.db.LosesStatements(ctx)
+	losesStatements, err := s.db.LosesStatements(ctx)
 	if err != nil {
 		return err
 	}
-	if lost {
+	if losesStatements {
 		return ErrPooler
 	}
 	if !s.extended {

@@ -17,8 +17,8 @@ var errNoID = errors.New("the message has no Nats-Msg-Id: nothing tells its seco
 
 // process handles a batch, and commits all its effects in one transaction; events that were processed before are
 // skipped. After an error no event has had its effect, with two exceptions. The handler of an event that is marked as
-// buried has committed, and then failed. And after a *inboxdb.LostError the commit may have succeeded, which the next attempt
-// finds out.
+// buried has committed, and then failed. And after an *inboxdb.LostError the commit may have succeeded, which the next
+// attempt finds out.
 func (w *workers) process(ctx context.Context, batch []*delivery) error {
 	for _, d := range batch {
 		d.handled = false
@@ -77,7 +77,9 @@ func (w *workers) queueOpening(opening *pgx.Batch, batch []*delivery) (claimed *
 // handleClaimed calls the application for the events that tx has claimed, except for those from before the service's
 // start. If one of them is of a held aggregate, it handles none, and returns held as the error. single is the attempt
 // for a batch of one event.
-func (w *workers) handleClaimed(ctx context.Context, tx pgx.Tx, claimed *claims, held heldError, single *attempt) error {
+func (w *workers) handleClaimed(
+	ctx context.Context, tx pgx.Tx, claimed *claims, held heldError, single *attempt,
+) error {
 	fresh, err := claimed.fresh(ctx, tx)
 	if err != nil {
 		return err

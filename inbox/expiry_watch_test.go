@@ -137,7 +137,7 @@ func TestStopDuringTheFirstLook(t *testing.T) {
 	}
 }
 
-// countsPulls notes how often a runner begins to pull, and refuses that.
+// countsPulls notes how often a session begins to pull, and refuses that.
 type countsPulls struct {
 	jetstream.Consumer
 	pulls int

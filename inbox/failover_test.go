@@ -87,7 +87,7 @@ func TestSlowHandlerIsNotInterrupted(t *testing.T) {
 	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	log := &logBuffer{}
-	r := m.workers(Config{Log: log.logger()}) // which has not seen the server yet, so it looks new
+	r := m.heldServer(Config{Log: log.logger()}) // which has not seen the server yet, so it looks new
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	stopped := make(chan struct{})

@@ -124,7 +124,9 @@ type heldPage struct {
 // loadHeldPage loads the first events of the due queues in inbox_held, for one page of aggregates: those whose ids sort
 // behind after. It skips an aggregate that has a lane in here, the census of the workers' lanes. The page ends early
 // with the queue whose payloads use up room, which is in bytes.
-func (h *heldServer) loadHeldPage(ctx context.Context, after string, here census, room int64) (page heldPage, err error) {
+func (h *heldServer) loadHeldPage(
+	ctx context.Context, after string, here census, room int64,
+) (page heldPage, err error) {
 	var due []string // the aggregates to load
 	opening := &pgx.Batch{}
 	opening.Queue(heldFronts, h.Name, after, heldAggregates, heldPerQueue).Query(func(rows pgx.Rows) (err error) {

@@ -13,8 +13,7 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// markTransaction sets the mark of another replica's transaction: its scope, identity and replica. Replicas of earlier
-// releases set the same one.
+// markTransaction sets the mark of another replica's transaction: its scope, identity and replica.
 const markTransaction = `SELECT pg_advisory_xact_lock_shared($1::int, $3::int), pg_advisory_xact_lock_shared($2::int, $3::int)`
 
 // database opens db as Run does, but does not inspect it.
@@ -48,8 +47,8 @@ func (m *consumerWorld) idleService(cfg Config) *service {
 	return s
 }
 
-// workers returns those of inbox_held, which send no acks.
-func (m *consumerWorld) workers(cfg Config) *heldServer { return m.idleService(cfg).newHeldServer() }
+// heldServer also serves a test that needs any workers, because its own send no acks.
+func (m *consumerWorld) heldServer(cfg Config) *heldServer { return m.idleService(cfg).newHeldServer() }
 
 func (m *consumerWorld) retrier(cfg Config) *retrier { return m.idleService(cfg).newRetrier() }
 

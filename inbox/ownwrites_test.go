@@ -251,7 +251,7 @@ func TestDeadLetterAfterAHandlersCommitOutlastsItsSession(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
 	m.breakWrites("INSERT ON inbox_dead", refusedStatement())
-	r := m.workers(Config{Handle: endingHandler(errors.New("out of stock"))})
+	r := m.heldServer(Config{Handle: endingHandler(errors.New("out of stock"))})
 	close(r.ending)
 	done := make(chan struct{})
 	go func() {
@@ -298,7 +298,7 @@ func TestFailedDiscardKeepsTheEvent(t *testing.T) {
 	}
 	m.expectDead("e0", 1, "out of stock")
 
-	r := m.workers(Config{})
+	r := m.heldServer(Config{})
 	r.served = &served{historyEnd: time.Now()}
 	history := m.event(1, 2)
 	history.Header.Set(outbox.HeaderRepaired, "true")

@@ -150,7 +150,7 @@ func TestGuardOfABatchOnEachPath(t *testing.T) {
 			batch := []*delivery{m.event(events, 1), m.event(events+1, 1)}
 			events += len(batch)
 			m.exec(`DELETE FROM effects`)
-			r := m.workers(Config{DB: db, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
+			r := m.heldServer(Config{DB: db, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
 				if err := effect(ctx, tx, msg); err != nil || msg.ID == batch[0].ID {
 					return err
 				}
@@ -169,7 +169,7 @@ func TestGuardOfABatchOnEachPath(t *testing.T) {
 func TestDeadLetterHoldsOnEachPath(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
-	r := m.workers(Config{Hold: true})
+	r := m.heldServer(Config{Hold: true})
 	events := 0
 	eventOf := func(aggregate string) *delivery {
 		events++
@@ -225,7 +225,7 @@ func TestDeletionOfNotesKeepsADeadLetter(t *testing.T) {
 	m := openConsumerWorld(t)
 	m.insertDead(m.event(0, 2), "out of stock")
 	broken := set()
-	r := m.workers(Config{Handle: failing(broken)})
+	r := m.heldServer(Config{Handle: failing(broken)})
 	for _, fails := range []bool{true, false} {
 		broken.Store(fails)
 		batch := []*delivery{m.event(0, 2), m.event(1, 2)}
@@ -245,7 +245,7 @@ func TestDeletionOfNotesKeepsADeadLetter(t *testing.T) {
 func TestUnstorableIDBehindAHeldEvent(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
-	r := m.workers(Config{Hold: true})
+	r := m.heldServer(Config{Hold: true})
 	events := []*delivery{m.event(0, 1), m.event(1, 1), m.event(2, 1)}
 	events[1].ID = ""
 	r.lanes.put(events...)
@@ -262,20 +262,23 @@ func TestUnstorableIDBehindAHeldEvent(t *testing.T) {
 // A pooler can lose a prepared statement after the start. That is no fault of the event (I20), unless there is no pooler.
 func TestLostPreparedStatementCountsOnlyWithoutAPooler(t *testing.T) {
 	t.Parallel()
-	m := openConsumerWorld(t)
 	for pooled, wantAttempts := range map[bool]int{true: 0, false: 1} {
-		pool := m.pool
-		if pooled {
-			pool = m.poolOf(m.behindPgBouncer() + "&default_query_exec_mode=exec")
-		}
-		r := m.workers(Config{DB: pool, FirstPause: time.Hour, Handle: faultless(`EXECUTE missing`)})
-		m.must(r.db.Inspect(t.Context(), func(pgx.Tx) error { return nil }))
-		d := m.event(0, 1)
-		r.lanes.put(d)
-		r.work(t.Context(), r.lanes.take(1), map[string]bool{})
-		if waiting := r.lanes.stop(); len(waiting) != 1 || d.attempts != wantAttempts {
-			t.Errorf("with a pooler: %t; %d events wait, after %d attempts", pooled, len(waiting), d.attempts)
-		}
+		t.Run(fmt.Sprint("pooled=", pooled), func(t *testing.T) {
+			t.Parallel()
+			m := openConsumerWorld(t)
+			pool := m.pool
+			if pooled {
+				pool = m.poolOf(m.behindPgBouncer() + "&default_query_exec_mode=exec")
+			}
+			r := m.heldServer(Config{DB: pool, FirstPause: time.Hour, Handle: faultless(`EXECUTE missing`)})
+			m.must(r.db.Inspect(t.Context(), func(pgx.Tx) error { return nil }))
+			d := m.event(0, 1)
+			r.lanes.put(d)
+			r.work(t.Context(), r.lanes.take(1), map[string]bool{})
+			if waiting := r.lanes.stop(); len(waiting) != 1 || d.attempts != wantAttempts {
+				t.Errorf("with a pooler: %t; %d events wait, after %d attempts", pooled, len(waiting), d.attempts)
+			}
+		})
 	}
 }
 
@@ -284,7 +287,6 @@ func TestForgottenMessagesAreThoseWithoutARecord(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
 	r := m.session(Config{})
-	r.info = &jetstream.ConsumerInfo{Stream: m.name, Name: m.name}
 	passed := []*delivery{m.event(0, 1), m.event(1, 1), m.event(2, 1)}
 	m.exec(claim, m.name, "e0")
 	m.insertHeld(passed[1])
@@ -302,7 +304,7 @@ func TestClaimOnEachPath(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
 	for i, db := range []DB{m.pool, otherDB{m.pool}} {
-		r := m.workers(Config{DB: db, OnGap: GapFail})
+		r := m.heldServer(Config{DB: db, OnGap: GapFail})
 		event := func(n int) *delivery { return m.event(5*i+n, 1) }
 		for _, wantOutcome := range []Outcome{DeadLettered, Duplicate} {
 			m.must(r.process(t.Context(), []*delivery{event(0)}))

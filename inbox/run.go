@@ -23,8 +23,8 @@ type service struct {
 	replica int32    // tells this call from all others
 	sources []source // Consumer, or Partitions
 
-	Consumer hidden // is nil with Partitions; a session has its own
-	DB       hidden // would not restore the settings that a handler has changed
+	Consumer hidden // use session.consumer: Config.Consumer is nil with Partitions
+	DB       hidden // use db: Config.DB would not restore the settings that a handler has changed
 
 	db           *inboxdb.Database
 	extended     bool // the database has all tables of DDL, not only the first three

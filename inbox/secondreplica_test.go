@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/consumer/inboxrow"
 	"github.com/relay/relay/internal/sandbox"
@@ -23,7 +22,7 @@ func TestHeldCheckSeesWhatTheClaimHasWaitedFor(t *testing.T) {
 	batch := []*delivery{m.event(0, 1), m.event(1, 1)}
 	other := m.openTransaction(claim, m.name, "e0")
 	m.execIn(other, deadInsert, deadRow(m.name, batch[0], "e0", "out of stock", 1)...)
-	r := m.workers(Config{Hold: true})
+	r := m.heldServer(Config{Hold: true})
 	result := m.beginBlocked(func() error { return r.process(t.Context(), batch) })
 	m.must(other.Commit(t.Context()))
 	if err := result(); !errors.As(err, new(heldError)) {
@@ -53,7 +52,7 @@ func TestBatchLocksInSortedOrder(t *testing.T) {
 				d.deliveries = c.deliveries
 			}
 			other := m.openTransaction(c.lock, m.name, c.first)
-			result := m.beginBlocked(func() error { return m.workers(Config{}).process(t.Context(), batch) })
+			result := m.beginBlocked(func() error { return m.heldServer(Config{}).process(t.Context(), batch) })
 			m.execIn(other, c.lock, m.name, c.second)
 			m.must(other.Rollback(t.Context()))
 			m.must(result())
@@ -90,7 +89,7 @@ func TestCrashNoteReplacesNoDeadLetter(t *testing.T) {
 	suspect := m.event(0, 1)
 	suspect.deliveries = suspicious
 	other := m.openTransaction(claim, m.name, "e0")
-	result := m.beginBlocked(func() error { return m.workers(Config{}).process(t.Context(), []*delivery{suspect}) })
+	result := m.beginBlocked(func() error { return m.heldServer(Config{}).process(t.Context(), []*delivery{suspect}) })
 	m.execIn(other, deadInsert, deadRow(m.name, suspect, "e0", "out of stock", 1)...)
 	m.must(other.Commit(t.Context()))
 	m.must(result())
@@ -106,7 +105,7 @@ func TestStopWhileANoteMayStillBeDeleted(t *testing.T) {
 	suspect.deliveries = suspicious
 	m.exec(deadInsert, deadRow(m.name, suspect, "e0", inboxrow.NoteMark, 1)...)
 	log := &logBuffer{}
-	r := m.workers(Config{Log: log.logger()})
+	r := m.heldServer(Config{Log: log.logger()})
 	r.lanes.put(suspect)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -129,7 +128,7 @@ func TestLockedFrontKeepsItsQueueInTheTable(t *testing.T) {
 	m.openTransaction(`DELETE FROM inbox_held WHERE consumer = $1 AND event_id = 'e0'`, m.name)
 	var page heldPage
 	m.doUnblocked(func() (err error) {
-		page, err = m.workers(Config{}).loadHeldPage(t.Context(), "", census{}, payloadBudget)
+		page, err = m.heldServer(Config{}).loadHeldPage(t.Context(), "", census{}, payloadBudget)
 		return err
 	})
 	if got := idsOf(page.events); !slices.Equal(got, []string{"e1", "e3"}) {
@@ -150,7 +149,7 @@ func TestHoldKeepsWhatAnotherReplicaHasWritten(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
 	m.insertHeld(m.event(0, 1))
-	r := m.workers(Config{Hold: true})
+	r := m.heldServer(Config{Hold: true})
 	loaded := m.loadHeld(r)
 	m.exec(`UPDATE inbox_held SET attempts = 7 WHERE consumer = $1`, m.name)
 	for _, d := range append(loaded, m.event(0, 1)) {
@@ -253,7 +252,7 @@ func TestOnlyTheFirstEventOfAnAggregateHasANote(t *testing.T) {
 	for _, d := range batch {
 		d.deliveries = suspicious
 	}
-	r := m.workers(Config{Handle: failing(set())})
+	r := m.heldServer(Config{Handle: failing(set())})
 	m.must((&crashNotes{workers: r.workers, batch: batch}).write(t.Context()))
 	m.expectDead("e0", 1, inboxrow.NoteMark)
 	m.expectRows(Table, 0)
@@ -287,7 +286,7 @@ func TestLockedNoteStallsNoRetry(t *testing.T) {
 func TestLeaveKeepsTheHeartbeatsOfOthers(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
-	r := m.workers(Config{})
+	r := m.heldServer(Config{})
 	m.exec(`INSERT INTO inbox_replicas VALUES ($1, $2, '', 0, now()), ($1, 2, '', 0, now()), ($1, 3, '', 0, now() - interval '2 days')`,
 		m.name, r.replica)
 	sandbox.WaitFor(t, limit, "the replica has left", func() (bool, error) {
@@ -307,7 +306,7 @@ func TestHistoryKeepsWhatAnotherReplicaAdds(t *testing.T) {
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
 	m.must(err)
 	seen := observation{first: consumer.CachedInfo(), last: consumer.CachedInfo()}
-	r := m.workers(Config{})
+	r := m.heldServer(Config{})
 	histories, err := r.saveHistory(t.Context(), seen)
 	m.must(err)
 
@@ -333,7 +332,6 @@ func TestLateWriteLowersNothing(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
 	r := m.session(Config{})
-	r.info = &jetstream.ConsumerInfo{Stream: m.name, Name: m.name}
 	pruning := PruneConfig{DB: m.pool, Name: m.name}
 	for _, n := range []int{9, 1} {
 		m.must(r.recordExpired(t.Context(), span{first: 1, last: uint64(n)}))

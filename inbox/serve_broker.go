@@ -65,7 +65,8 @@ func brokerDown(err error) bool {
 	transient := []error{
 		nats.ErrNoServers, nats.ErrTimeout, nats.ErrNoResponders, nats.ErrDisconnected, nats.ErrMaxConnectionsExceeded,
 	}
-	return inboxdb.NetworkDown(err) || slices.ContainsFunc(transient, func(target error) bool { return errors.Is(err, target) })
+	isTransient := slices.ContainsFunc(transient, func(target error) bool { return errors.Is(err, target) })
+	return isTransient || inboxdb.NetworkDown(err)
 }
 
 // withRefusal adds the cause that NATS reports only to the connection: a request without permission merely times out,

@@ -20,7 +20,7 @@ func TestRefusedLoginsEndServe(t *testing.T) {
 	sandbox.Raced(t)
 	pg := sandbox.PG(t)
 	// An idle consumer shows that its older sessions work only by its look for retries, so the limit spans several.
-	// TestLockout checks the minute of production.
+	// TestLockout of inboxdb checks the minute of production.
 	const lockedOutAfter = 3 * retryEvery
 	withRole := func() (m *consumerWorld, role string) {
 		m = openConsumerWorld(t, quick)

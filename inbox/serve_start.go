@@ -68,12 +68,13 @@ func (s Service) recordStart(ctx context.Context, db DB, stream *jetstream.Strea
 		if err != nil || !tablesUpToDate {
 			return err
 		}
-		if _, err := tx.Exec(ctx, startInsert, inboxdb.Unprepared, stream.Config.Name, key, s.Name, now.String()); err != nil {
+		_, err = tx.Exec(ctx, startInsert, inboxdb.Unprepared, stream.Config.Name, key, s.Name, now.String())
+		if err != nil {
 			return err
 		}
 		var column []byte
-		err = tx.QueryRow(ctx, startSelect, inboxdb.Unprepared, stream.Config.Name, key).Scan(&column, inboxdb.IntoTime(&start.prunedBefore))
-		if err != nil {
+		row := tx.QueryRow(ctx, startSelect, inboxdb.Unprepared, stream.Config.Name, key)
+		if err := row.Scan(&column, inboxdb.IntoTime(&start.prunedBefore)); err != nil {
 			return err
 		}
 		return json.Unmarshal(column, &start.Start)

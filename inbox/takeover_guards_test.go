@@ -197,7 +197,7 @@ func TestOnlySilentReplicasAreEvicted(t *testing.T) {
 	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	log := &logBuffer{}
-	r := m.workers(Config{Log: log.logger(), EvictAfter: 10 * time.Millisecond})
+	r := m.heldServer(Config{Log: log.logger(), EvictAfter: 10 * time.Millisecond})
 	const live, silent = 2, 3
 	m.exec(`INSERT INTO inbox_replicas VALUES ($1, $2, '', 0, now() - interval '1 hour'), ($1, $3, '', 0, now() + interval '1 hour'),
 		($1, $4, '', 0, now() - interval '1 hour'), ('other', $3, '', 0, now() - interval '1 hour')`, m.name, r.replica, live, silent)

@@ -222,7 +222,7 @@ func (m *takeoverModel) answer() {
 	m.due = slices.DeleteFunc(m.due, func(sequence uint64) bool { return sequence == a.sequence })
 }
 
-// receive does what runner.read does with a delivery.
+// receive does what session.read does with a delivery.
 func (m *takeoverModel) receive(session int) {
 	s := m.sessions[session]
 	if len(s.inbound) == 0 {

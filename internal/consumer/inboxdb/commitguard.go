@@ -8,8 +8,8 @@ import (
 
 // A handler that commits would commit the claims of its whole batch, and the later events would count as processed
 // without their effects. A cursor WITH HOLD is evaluated at the commit, so one that raises an error makes every commit
-// fail until it is closed. Unlike a wrapper around the transaction, that also stops COMMIT as a statement
-// or through a library.
+// fail until it is closed. Unlike a wrapper around the transaction, that also stops COMMIT as a statement or through
+// a library.
 const (
 	guardDeclare = `DECLARE inbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit a batch of events')`
 	guardClose   = `CLOSE inbox_guard`

@@ -1,8 +1,8 @@
 // Package inboxdb is a consumer's access to its database: transactions that tell a lost connection from a failure, the
 // watch for a failover, and the pool that inbox.Serve opens. It knows neither events nor NATS.
 //
-// Every transaction of a [Database] restores the settings that a handler may have changed, so a caller cannot forget
-// that.
+// Once a handler's SET has hidden the inbox's tables, Do, Ask and DoMarked of a [Database] restore search_path and
+// role, so a caller cannot forget that.
 //
 // Most of its tests are those of package inbox:
 //

@@ -22,7 +22,7 @@ func (hangsInBegin) Begin(ctx context.Context) (pgx.Tx, error) {
 }
 
 // A DB that is no pool cannot be reset, so a transaction can hang in Begin long after a failover. It is interrupted too,
-// and its attempt does not count (I20).
+// and its error says that it had not begun, so its attempt does not count (I20).
 func TestBeginThatHangsAfterAFailoverIsInterrupted(t *testing.T) {
 	t.Parallel()
 	sandbox.Raced(t)

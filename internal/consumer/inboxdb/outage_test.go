@@ -18,7 +18,14 @@ func TestFailedCommitWithoutTheSpareConnection(t *testing.T) {
 	d.Close() // of the spare connection alone
 	ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(limit))
 	defer cancel()
-	untilTimeout := func(error) bool { return ctx.Err() == nil }
+	untilTimeout := func(error) bool {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(50 * time.Millisecond):
+			return true
+		}
+	}
 	d.Await(ctx, &LostError{Err: errors.New("a commit has failed"), begun: true}, time.Now(), untilTimeout)
 	if ctx.Err() != nil {
 		t.Error("the worker waits for the spare connection")
