@@ -35,7 +35,7 @@ type Config struct {
 	// [ConsumerConfig].
 	Consumer jetstream.Consumer
 	DB       DB     // a pool with a connection for each of Concurrency, and for those that Handle takes itself
-	Name     string // of this consumer in the inbox's tables
+	Name     string // the key of this consumer's records; under a new Name, a redelivered event takes effect again
 
 	// Partitions replaces Consumer for a service whose replicas all work. They share these consumers among them, so
 	// each replica must give the same ones in the same order; see [CreatePartitions].

@@ -18,7 +18,10 @@ import (
 
 // Service describes a consumer for [Serve].
 type Service struct {
-	Name string // of the consumer, in JetStream and in the inbox's tables
+	// Name is that of the JetStream consumer, and the key of the service's records in the inbox's tables. A service that
+	// is renamed keeps its Name: under a new one it would apply the stream's events again, or with DeliverNewPolicy skip
+	// those that wait.
+	Name string
 
 	// Handlers has the subjects to consume, each with its handler. It replaces Subjects and Handle.
 	Handlers Handlers
@@ -69,8 +72,9 @@ type Service struct {
 // and skips no backlog. If the stream is lost, the events from before that moment that a repair sends to the new stream
 // are recorded in inbox_discarded, and are not handled.
 //
-// Serve returns an error if waiting would not help: credentials or settings are wrong, the stream does not exist or can
-// have none of the keys of Handlers, or Run returns one.
+// Serve returns an error if credentials are refused, settings are wrong, the stream does not exist or can have none of
+// the keys of Handlers, or Run returns one. nats.go gives a reconnection up after two refusals, which the outage of an
+// auth callout can cause; nats.IgnoreAuthErrorAbort in NATSOptions prevents that.
 //
 // Each new connection to DatabaseURL rereads its passfile and its CA. If PostgreSQL later refuses every login for a
 // minute, Serve returns, so that a replica with the new password takes over; with Config.DB it keeps waiting.

@@ -1,0 +1,305 @@
+package app
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/consumer/effects"
+	"github.com/relay/relay/internal/consumer/inboxrow"
+	"github.com/relay/relay/internal/sandbox"
+)
+
+// The blocks of the manual's steps for moving a handler, in their order.
+const (
+	moveVerify = iota
+	moveCheck
+	moveCopy
+	moveTakeOver
+	moveBlocks
+)
+
+// move is a service shipping, whose handler of cancellations is to move to the service refunds.
+type move struct {
+	*billing
+	blocks      []string
+	consumerURL string // for a role with the checklist's privileges
+	policy      jetstream.DeliverPolicy
+}
+
+func newMove(t *testing.T, policy jetstream.DeliverPolicy) *move {
+	t.Helper()
+	if _, err := exec.LookPath("psql"); err != nil {
+		t.Fatalf("install psql (apt install postgresql-client, brew install libpq): %v", err)
+	}
+	w := newWorld(t)
+	m := &move{billing: newBilling(w, w.database, inbox.ConsumerConfig("billing")), policy: policy}
+	page, err := os.ReadFile("../../docs/operating-consumers.md")
+	m.check(err)
+	_, steps, _ := strings.Cut(string(page), "\n## Moving a handler to a new service\n")
+	steps, _, _ = strings.Cut(steps, "\n## ")
+	for _, block := range regexp.MustCompile("(?s)```sh(\n.*?)```").FindAllStringSubmatch(steps, -1) {
+		m.blocks = append(m.blocks, strings.ReplaceAll(block[1], "\n   ", "\n"))
+	}
+	if len(m.blocks) != moveBlocks {
+		t.Fatalf("the steps have %d blocks, want %d", len(m.blocks), moveBlocks)
+	}
+
+	role := sandbox.Name(t)
+	m.script(`CREATE ROLE ` + role + ` LOGIN PASSWORD 'secret';
+		GRANT SELECT, INSERT, UPDATE, DELETE ON effects, ` + inboxrow.Tables + ` TO ` + role)
+	login, err := url.Parse(w.database)
+	m.check(err)
+	login.User = url.UserPassword(role, "secret")
+	m.consumerURL = login.String()
+	m.startRelay()
+	return m
+}
+
+// psql pastes a block into a shell, and returns the rows that it prints, without blanks.
+func (m *move) psql(block int) (rows []string) {
+	m.t.Helper()
+	shell := exec.CommandContext(m.t.Context(), "sh", "-ec", m.blocks[block])
+	shell.Env = []string{"PATH=" + os.Getenv("PATH"), "CONSUMER_DATABASE_URL=" + m.consumerURL}
+	output, err := shell.CombinedOutput()
+	if err != nil || strings.Contains(string(output), "ERROR") {
+		m.t.Fatalf("%s\n%v:\n%s", m.blocks[block], err, output)
+	}
+	return regexp.MustCompile(`(?m)^.*\|\d+$`).FindAllString(strings.ReplaceAll(string(output), " ", ""), -1)
+}
+
+// verify pastes the first block until it succeeds, and returns the counts of each service.
+func (m *move) verify() map[string]effectCounts {
+	m.t.Helper()
+	line := strings.ReplaceAll(strings.TrimSpace(m.blocks[moveVerify]), "$CONSUMER_DATABASE_URL", m.consumerURL)
+	var got result
+	sandbox.WaitFor(m.t, time.Minute, "verify finds no event pending", func() (bool, error) {
+		got = relay(m.t, m.without("RELAY_INBOX_URL"), "", shellArguments(m.t, line+" --json")...)
+		return got.code == exitOK, textError(got.stdout + got.stderr)
+	})
+	var answer struct{ Consumers []effects.Balance }
+	m.check(json.Unmarshal([]byte(got.stdout), &answer))
+	counts := map[string]effectCounts{}
+	for _, c := range answer.Consumers {
+		counts[c.Name] = c.Counts
+	}
+	return counts
+}
+
+type handler = func(context.Context, pgx.Tx, inbox.Message) error
+
+func recordEffect(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+	_, err := tx.Exec(ctx, `INSERT INTO effects VALUES ($1)`, m.ID)
+	return err
+}
+
+// deploy runs a service with a handler for each topic, and returns when it has registered its JetStream consumer.
+func (m *move) deploy(name string, topics map[string]handler) (stop func()) {
+	m.t.Helper()
+	service := inbox.Service{
+		Name: name, Stream: m.stream, DatabaseURL: m.consumerURL, NATSURL: sandbox.JetStream(m.t).URL(),
+		Handlers:          inbox.Handlers{},
+		Config:            inbox.Config{Hold: true, Concurrency: 2, Log: sandbox.Logger(m.t)},
+		ConfigureConsumer: func(c *jetstream.ConsumerConfig) { c.DeliverPolicy = m.policy },
+	}
+	for topic, handle := range topics {
+		service.Handlers[strings.ToLower(m.stream)+"."+topic] = handle
+	}
+	stop = m.inBackground(func(ctx context.Context) error { return inbox.Serve(ctx, service) })
+	m.await(`EXISTS (SELECT FROM inbox_consumers WHERE durable = '` + name + `')`)
+	return stop
+}
+
+func (m *move) inBackground(work func(context.Context) error) (stop func()) {
+	ctx, cancel := context.WithCancel(sandbox.Patient(m.t))
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := work(ctx); err != nil {
+			m.t.Error(err)
+		}
+	})
+	stop = func() {
+		cancel()
+		running.Wait()
+	}
+	m.t.Cleanup(stop)
+	return stop
+}
+
+// write commits a placed and a cancelled order at each tick, until ctx ends.
+func (m *move) write(ctx context.Context) error {
+	const order = `INSERT INTO outbox (topic, aggregate_id, payload) VALUES ('placed', $1, '{}'), ('cancelled', $1, '{}')`
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	for i := 0; ctx.Err() == nil; i++ {
+		if _, err := m.pool.Exec(context.WithoutCancel(ctx), order, fmt.Sprint(i%7)); err != nil {
+			return err
+		}
+		<-tick.C
+	}
+	return nil
+}
+
+func (m *move) count(from string) (n int) {
+	m.t.Helper()
+	m.check(m.pool.QueryRow(m.t.Context(), `SELECT count(*) FROM `+from).Scan(&n))
+	return n
+}
+
+// awaitMore waits until a table has grown by 40 rows.
+func (m *move) awaitMore(table string) {
+	m.t.Helper()
+	m.await(fmt.Sprintf(`count(*) >= %d FROM %s`, m.count(table)+40, table))
+}
+
+// The producer writes throughout. shipping stops with delivered events that it has not handled, and a backlog follows.
+func TestMoveAHandlerByTheManual(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, policy := range map[string]jetstream.DeliverPolicy{
+		"with history": jetstream.DeliverAllPolicy, "without history": jetstream.DeliverNewPolicy,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := newMove(t, policy)
+			m.commit("placed", "cancelled")
+			m.exec(`CREATE TABLE unwanted AS SELECT id FROM outbox WHERE ` + fmt.Sprint(policy == jetstream.DeliverNewPolicy))
+			// The recent ids come behind several batches of the copy, which hold ids that no redelivery needs.
+			m.exec(`INSERT INTO processed_events (consumer, event_id, processed_at)
+				SELECT 'shipping', repeat('x', 1000) || n, now() - interval '12 days' FROM generate_series(1, 15000) n`)
+			m.exec(`INSERT INTO inbox_horizons VALUES ('shipping', now() - interval '13 days')`)
+
+			m.moveUnderWrites()
+			wanted := m.count(`outbox WHERE id NOT IN (TABLE unwanted)`)
+			m.await(fmt.Sprintf(`count(DISTINCT event_id) >= %d FROM effects`, wanted))
+			m.awaitAcks("shipping", "refunds")
+			m.expectOnce(wanted)
+			if n := m.count(`effects WHERE event_id IN (SELECT id::text FROM unwanted)`); n > 0 {
+				t.Errorf("%d events from before the start have an effect", n)
+			}
+			counts := m.verify()
+			if got := counts["refunds"][effects.Handled]; got != uint64(wanted/2) {
+				t.Errorf("verify counts %d handled events of refunds, want %d: %v", got, wanted/2, counts)
+			}
+			if n := m.count(`processed_events WHERE consumer = 'refunds' AND event_id LIKE 'xxx%'`); n > 0 {
+				t.Errorf("%d ids were copied that no redelivery needs", n)
+			}
+			if m.count(`inbox_horizons WHERE consumer = 'refunds' AND pruned_before IS NOT NULL`) != 1 {
+				t.Error("refunds does not know how far its ids were pruned")
+			}
+
+			before := m.count(`processed_events`)
+			m.psql(moveCopy)
+			if copied := m.count(`processed_events`) - before; copied > 0 {
+				t.Errorf("after the move, the copy has added %d ids", copied)
+			}
+		})
+	}
+}
+
+func (m *move) moveUnderWrites() {
+	m.t.Helper()
+	const brake = `SELECT pg_advisory_xact_lock_shared(1)`
+	braked := func(ctx context.Context, tx pgx.Tx, msg inbox.Message) error {
+		if _, err := tx.Exec(ctx, brake); err != nil {
+			return err
+		}
+		return recordEffect(ctx, tx, msg)
+	}
+	stopOld := m.deploy("shipping", map[string]handler{"placed": braked, "cancelled": braked})
+	stopWriting := m.inBackground(m.write)
+	m.awaitMore("effects")
+	if c := m.verify()["shipping"]; c[effects.Handled] == 0 || c[effects.Filtered]+c[effects.Pruned]+c[effects.RolledBack] > 0 {
+		m.t.Fatalf("verify rules the move out: %v", c)
+	}
+	m.psql(moveCopy) // to shorten the stop
+	m.awaitMore("effects")
+
+	m.exec(`SELECT pg_advisory_lock(1)`)
+	m.awaitMore("outbox")
+	var stopping sync.WaitGroup
+	stopping.Go(stopOld)
+	m.awaitMore("outbox")
+	m.exec(`SELECT pg_advisory_unlock(1)`)
+	stopping.Wait()
+	if info := m.info("shipping"); info.NumAckPending == 0 {
+		m.t.Fatal("shipping has stopped without a delivered event")
+	}
+
+	if rows := m.psql(moveCheck); !slices.Equal(rows, []string{"0|0|0"}) {
+		m.t.Fatalf("the check prints %q", rows)
+	}
+	rows := m.psql(moveCopy)
+	slices.Sort(rows)
+	handled := m.count("effects")
+	if want := []string{fmt.Sprint("refunds|", handled), fmt.Sprint("shipping|", handled)}; !slices.Equal(rows, want) {
+		m.t.Fatalf("the copy prints %q, want %q", rows, want)
+	}
+	m.psql(moveTakeOver)
+	m.awaitMore("outbox")
+	m.deploy("refunds", map[string]handler{"cancelled": recordEffect})
+	passOver := func(context.Context, pgx.Tx, inbox.Message) error { return nil }
+	m.deploy("shipping", map[string]handler{"placed": recordEffect, "cancelled": passOver})
+	m.awaitMore("outbox")
+	stopWriting()
+}
+
+func (m *move) info(durable string) *jetstream.ConsumerInfo {
+	m.t.Helper()
+	consumer, err := m.js().Consumer(m.t.Context(), m.stream, durable)
+	m.check(err)
+	return consumer.CachedInfo()
+}
+
+func (m *move) awaitAcks(durables ...string) {
+	m.t.Helper()
+	for _, durable := range durables {
+		sandbox.WaitFor(m.t, time.Minute, durable+" has acked all", func() (bool, error) {
+			info := m.info(durable)
+			return info.NumPending == 0 && info.NumAckPending == 0, nil
+		})
+	}
+}
+
+// Each count of the check meets its fault. A dead letter that was discarded has its id recorded, and is no obstacle.
+func TestMoveIsRuledOutByTheCheck(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := newMove(t, jetstream.DeliverAllPolicy)
+	expect := func(want string) {
+		t.Helper()
+		if rows := m.psql(moveCheck); !slices.Equal(rows, []string{want}) {
+			t.Errorf("the check prints %q, want %s", rows, want)
+		}
+	}
+	refuse := func(context.Context, pgx.Tx, inbox.Message) error { return inbox.ErrPermanent }
+	m.deploy("shipping", map[string]handler{"placed": refuse, "cancelled": recordEffect})
+	m.exec(`INSERT INTO outbox (topic, aggregate_id, payload) VALUES ('placed', 'a', '{}'), ('cancelled', 'a', '{}')`)
+	m.await(`EXISTS (SELECT FROM inbox_dead) AND EXISTS (SELECT FROM inbox_held)`)
+	expect("1|1|0")
+
+	dead, err := inbox.Dead(t.Context(), m.pool, "shipping", 1)
+	m.check(err)
+	m.check(inbox.Discard(t.Context(), m.pool, "shipping", dead[0].ID))
+	m.await(`EXISTS (SELECT FROM effects)`)
+	expect("0|0|0")
+
+	// A restore loses the effect and its record, and an operator declares the event rolled back.
+	m.awaitAcks("shipping")
+	m.exec(`DELETE FROM processed_events WHERE event_id IN (TABLE effects)`)
+	m.must("inbox redeliver --consumer shipping --rolled-back 2-2")
+	expect("0|0|1")
+}
