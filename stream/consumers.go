@@ -261,7 +261,8 @@ func (c Consumer) explainStandstill(name string) (why, fix string) {
 		why = fmt.Sprintf("its window of %d messages is full, and the oldest is of aggregate %.100q", c.info.AckPending, c.oldestAggregate)
 		return why, logFix + "\nif one event keeps failing, Hold in inbox.Config lets the other aggregates pass"
 	case !c.Asked:
-		return "no process asks for them", "see that its service runs; delete the consumer only if nobody needs it any more"
+		return "no process asks for them", "start its service, or if that runs, see its log: some clients stop reading " +
+			"at a header that is not ASCII\ndelete the consumer only if nobody needs it any more"
 	}
 	why = "its processes ask for messages and ack none"
 	if c.oldestAggregate != "" {

@@ -1,6 +1,6 @@
 """An idempotent FastStream consumer of relay's events.
 
-pip install "faststream[nats]" "psycopg[binary]" psycopg-pool
+pip install "faststream[nats]" "nats-py>=2.15" "psycopg[binary]" psycopg-pool
 DATABASE_URL=postgres://... NATS_URL=nats://... python shipping_faststream.py
 """
 

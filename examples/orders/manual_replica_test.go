@@ -26,7 +26,7 @@ func readRecipe(t *testing.T, manual page) recipe {
 	t.Helper()
 	return recipe{
 		settings:    manual.block(t, "durable_name"),
-		begin:       "BEGIN; " + manual.block(t, "SET LOCAL"),
+		begin:       "BEGIN; " + manual.block(t, "SET LOCAL idle"),
 		claim:       manual.block(t, "INSERT INTO processed_events"),
 		storeDead:   manual.block(t, "INSERT INTO inbox_dead"),
 		findRequest: manual.block(t, "SELECT event_id"),

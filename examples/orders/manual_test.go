@@ -26,6 +26,8 @@ import (
 func TestConsumerOfTheManual(t *testing.T) {
 	t.Parallel()
 	r := followManual(t)
+	r.startReplica()
+	r.startReplica()
 
 	for _, fault := range []fault{r.loseAck, r.commitLate, r.rollBackLate, r.freeze, r.fail} {
 		r.placeWith(fault)
@@ -71,6 +73,7 @@ type fault func(ctx context.Context, tx pgx.Tx, m jetstream.Msg) error
 // counts are the states of verify that have events.
 type counts map[string]int
 
+// followManual prepares the consumer's database, and starts no replica.
 func followManual(t *testing.T) *reader {
 	t.Helper()
 	r := &reader{
@@ -85,8 +88,6 @@ func followManual(t *testing.T) *reader {
 	r.execInbox(r.succeeds(ddl))
 	r.execInbox(`CREATE TABLE shipments (n bigint GENERATED ALWAYS AS IDENTITY, order_id text NOT NULL)`)
 	r.execInbox(r.manual.block(t, "INSERT INTO inbox_horizons"))
-	r.startReplica()
-	r.startReplica()
 	return r
 }
 
@@ -242,7 +243,14 @@ func (r *reader) testLostEffect() {
 	r.execInbox(`DELETE FROM shipments WHERE order_id = $1`, lost)
 	r.execInbox(`DELETE FROM processed_events WHERE event_id = $1`, id)
 	r.expectVerdict(3, counts{"handled": 33, "discarded": 1, "lost": 1})
+	r.redeliver()
+	r.orders = append(r.orders[1:], lost)
+	r.expectEffects()
+	r.expectVerdict(0, counts{"handled": 34, "discarded": 1})
+}
 
+// redeliver runs the command that verify advises, without its dry run.
+func (r *reader) redeliver() {
 	_, report := r.run(r.manual.block(r.t, "relay verify"))
 	_, advice, _ := strings.Cut(report, "next: ")
 	command, _, isDryRun := strings.Cut(advice, "--dry-run")
@@ -250,9 +258,6 @@ func (r *reader) testLostEffect() {
 		r.t.Fatalf("verify advises no dry run:\n%s", report)
 	}
 	r.succeeds(strings.Replace(command, " URL", ` "$CONSUMER_DATABASE_URL"`, 1))
-	r.orders = append(r.orders[1:], lost)
-	r.expectEffects()
-	r.expectVerdict(0, counts{"handled": 34, "discarded": 1})
 }
 
 func (r *reader) testPruning() {

@@ -1,6 +1,6 @@
 """A consumer of relay's events in Python: an example to copy from.
 
-    pip install nats-py "psycopg[binary]"
+    pip install "nats-py>=2.15" "psycopg[binary]"
     DATABASE_URL=postgres://db1,db2/... NATS_URL=nats://n1,nats://n2,nats://n3 python shipping.py
 
 If NATS needs a login, set NATS_USER and NATS_PASSWORD. The permissions of docs/production.md suffice, with CONSUMER as the
@@ -24,6 +24,7 @@ import math
 import os
 import signal
 import time
+from importlib.metadata import version
 from pathlib import Path
 from uuid import UUID
 
@@ -181,7 +182,15 @@ async def connect_database() -> psycopg.AsyncConnection:
     )
 
 
+def check_client() -> None:
+    """Refuse a client that drops all headers of a message, including the event's id, if one of them is not ASCII."""
+    installed = version("nats-py")
+    if [int(part) for part in installed.split(".")[:2]] < [2, 15]:
+        raise SystemExit(f"nats-py {installed} cannot read a header that is not ASCII: install 2.15 or later")
+
+
 async def main() -> None:
+    check_client()
     servers = os.environ.get("NATS_URL", "nats://127.0.0.1:4222").split(",")
     # By default the client needs six minutes to notice a silent server, and stops reconnecting after 60 attempts.
     nc = await nats.connect(

@@ -111,7 +111,7 @@ func scenes(now time.Time) []scene {
 		},
 		{
 			name: "consumer", level: finding.Warn, says: "Delivering, but consumer billing is stalled.", also: []string{
-				"consumer billing has acked nothing for 12 m, and 1 204 messages wait: no process asks for them", "see that its service runs", "1 204 behind: billing",
+				"consumer billing has acked nothing for 12 m, and 1 204 messages wait: no process asks for them", "start its service, or if that runs", "1 204 behind: billing",
 			},
 			status: leadingStatus, past: busy, stream: goodStream(now), consumers: consumersAt(now, 12*time.Minute), payloads: true,
 		},

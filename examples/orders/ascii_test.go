@@ -1,0 +1,132 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/test/harness"
+)
+
+const insertEvent = `INSERT INTO outbox (topic, aggregate_id, headers, payload) VALUES ($1, $2, $3, $4)`
+
+// One event is shipped, and one is unreadable, so that its dead letter shows the text as the client has read it.
+func TestShippingReadsTextThatIsNotASCII(t *testing.T) {
+	t.Parallel()
+	for name, command := range map[string]func(*testing.T) language{"python": python, "typescript": typescript} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const topic, aggregate, order = "büro.order.placed", "city-Zürich", "0b7e2c1e-5d0a-4c57-9a53-6c1f1f0c8a11"
+			programs, consumer := command(t), "shipping-"+name
+			s := openRestrictedShop(t, consumer)
+			check(t, tables(t.Context(), s.db))
+			s.Exec(insertEvent, topic, aggregate, `{"Actor": "José 李"}`, `{"id": "`+order+`"}`)
+			s.Exec(insertEvent, topic, aggregate, `{"Actor": "José 李"}`, `null`)
+			programs.start(t, s.shippingEnv()...)
+			s.expectShipped(t, consumer, 2, map[string]bool{order: true})
+
+			dead, err := inbox.Dead(t.Context(), s.db, consumer, 10)
+			if err != nil || len(dead) != 1 {
+				t.Fatalf("dead letters: %+v, %v", dead, err)
+			}
+			got := dead[0]
+			if got.Subject != "outbox."+topic || got.AggregateID != aggregate || got.Header.Get("Actor") != "José 李" {
+				t.Errorf("the client has read %s with %v", got.Subject, got.Header)
+			}
+		})
+	}
+}
+
+// The installed client only claims to be older here.
+func TestShippingRefusesAnOldPythonClient(t *testing.T) {
+	t.Parallel()
+	programs := python(t)
+	packages := t.TempDir()
+	metadata := filepath.Join(packages, "nats_py-2.14.0.dist-info")
+	check(t, os.Mkdir(metadata, 0o700))
+	check(t, os.WriteFile(filepath.Join(metadata, "METADATA"), []byte("Name: nats-py\nVersion: 2.14.0\n"), 0o600))
+	service := programs.start(t, "PYTHONPATH="+packages, "NATS_URL="+sandbox.JetStream(t).URL(), "DATABASE_URL="+sandbox.Database(t))
+	sandbox.WaitFor(t, harness.Limit, "the service names the version that it needs", func() (bool, error) {
+		return strings.Contains(service.Tail(), "install 2.15 or later"), nil
+	})
+	if code, err := service.Wait(t.Context()); code == 0 || err != nil {
+		t.Errorf("it ends with exit code %d, %v", code, err)
+	}
+}
+
+func TestManualsConstraintAdmitsOnlyASCII(t *testing.T) {
+	t.Parallel()
+	for name, create := range map[string]string{"plain": "", "partitioned": "--partition-by=day"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := harness.New(t, harness.Config{NoSlot: true})
+			if create != "" {
+				w.Exec(`DROP TABLE outbox`)
+				w.MustDo("outbox", "create", create)
+			}
+			w.Exec(insertEvent, "order.placed", "from before in Zürich", nil, `{}`)
+			w.Exec(readPage(t, "any-language.md").block(t, "only_ascii"))
+
+			w.Exec(insertEvent, "order.placed", "city-Z%C3%BCrich ~", `{"Actor": "Jose"}`, `{"city": "Köln"}`)
+			w.Exec(insertEvent, "order.placed", nil, nil, `{}`)
+			for _, event := range [][]any{
+				{"order.geändert", nil, nil, `{}`},
+				{"order.placed", "city-Zürich", nil, `{}`},
+				{"order.placed", nil, `{"Actor": "José"}`, `{}`},
+				{"order.placed", nil, `{"Actor": "Jos\u00e9"}`, `{}`},
+			} {
+				_, err := w.Conn.Exec(t.Context(), insertEvent, event...)
+				if refusal, ok := errors.AsType[*pgconn.PgError](err); !ok || refusal.ConstraintName != "only_ascii" {
+					t.Errorf("%q: %v", event, err)
+				}
+			}
+		})
+	}
+}
+
+// The test plays a client that gets an event and never answers, and then the runbook's command of the NATS tool.
+func TestRunbookPassesAnUnreadableMessageOn(t *testing.T) {
+	t.Parallel()
+	r := followManual(t)
+	var settings jetstream.ConsumerConfig
+	check(t, json.Unmarshal([]byte(readRecipe(t, r.manual).settings), &settings))
+	consumer, err := r.JS.CreateConsumer(t.Context(), "OUTBOX", settings)
+	check(t, err)
+	r.Exec(insertEvent, "order.placed", "city-Zürich", nil, `{"id": "unreadable"}`)
+	r.orders = append(r.orders, "unreadable")
+	r.place()
+	patiently := jetstream.FetchMaxWait(sandbox.Stretch(harness.Limit))
+	unanswered, err := consumer.Next(patiently)
+	check(t, err)
+	check(t, r.expire(unanswered))
+
+	command := readPage(t, "runbook.md").block(t, "nats consumer next")
+	names := regexp.MustCompile(`^nats consumer next (\w+) (\w+) --ack `).FindStringSubmatch(command)
+	if names == nil {
+		t.Fatalf("the test cannot play %s", command)
+	}
+	consumer, err = r.JS.Consumer(t.Context(), names[1], names[2])
+	check(t, err)
+	taken, err := consumer.Next(patiently)
+	check(t, err)
+	check(t, taken.DoubleAck(t.Context()))
+	if got := taken.Headers().Get(outbox.HeaderAggregateID); got != "city-Zürich" {
+		t.Fatalf("the command takes an event of %s", got)
+	}
+	r.expectVerdict(3, counts{"lost": 1, "waiting": 1})
+	r.redeliver()
+
+	r.startReplica()
+	r.expectEffects()
+	r.expectVerdict(0, counts{"handled": 2})
+}
