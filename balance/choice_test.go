@@ -81,14 +81,14 @@ func TestRepairThatLeavesAnEventLeavesAGap(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	s := newScene(t, harness.Config{Postgres: ownPostgres(t)})
-	s.write(recent, 1, 2, 3)
+	s.write(recent, 1, 2)
 	s.dropSlot()
 	for _, step := range []struct {
 		where, only string
 		gap         bool
 	}{
-		{"true", "payload NOT IN ('2', '3')", true}, // the earlier event does not make up for a missing one
-		{"", "payload = '2'", true},                 // beside the new slot
+		{"true", "payload <> '2'", true}, // the earlier event does not make up for a missing one
+		{"", "false", true},              // beside the new slot
 		{"", "", false},
 	} {
 		r := s.repair()
@@ -100,7 +100,27 @@ func TestRepairThatLeavesAnEventLeavesAGap(t *testing.T) {
 			t.Errorf("after a repair of %q the record has %+v", step.only, begin)
 		}
 	}
-	s.expectAfter(0, earlierEvent, 1, 2, 3)
+	s.expectAfter(0, earlierEvent, 1, 2)
+}
+
+// While the relay is behind, a row that only looks pending may be missing.
+func TestRepairBesideAStalledRelayClosesNoGap(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Postgres: ownPostgres(t)})
+	s.write(recent, 1)
+	s.dropSlot()
+	r := s.repair()
+	r.Only = "false"
+	_, _, err := r.Run(sandbox.Patient(t))
+	s.must(err)
+	relay := s.Start("--audit-every=1h")
+	relay.WaitLog("msg=leading")
+	s.must(relay.Freeze(t.Context()))
+	s.Exec(`UPDATE outbox SET topic = 'b' WHERE payload = '1'`) // which makes the row look new
+	if err := s.runRepair(); !errors.Is(err, balance.ErrPending) || !s.begin().Gap {
+		t.Errorf("the record has %+v after %v", s.begin(), err)
+	}
 }
 
 // A repair reads its events in batches of 1000 rows or 4 MiB. Each case has one event behind such a batch.

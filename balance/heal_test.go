@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/balance"
@@ -51,12 +52,16 @@ func TestHealLeavesRowsToTheSweepOnlyBehindAPoint(t *testing.T) {
 		"a new row has a derived id": {change: func(s *scene, _ *balance.Heal) {
 			s.Exec(`INSERT INTO outbox VALUES ('00000000-0000-5000-8000-000000000001', 'not a subject', '0', now())`)
 		}},
+		"a message has left without a receipt": {change: func(s *scene, _ *balance.Heal) {
+			s.publishForeign()
+			s.must(s.Stream().DeleteMsg(s.t.Context(), 3))
+		}},
 		"the ledger's header was restored": {change: func(s *scene, _ *balance.Heal) {
 			s.Exec(`UPDATE relay_state.slots SET value = value WHERE section = 'ledger'`)
 		}},
 	} {
 		t.Run(story, func(t *testing.T) {
-			s := newScene(t, harness.Config{Postgres: pg})
+			s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
 			s.deliverAudited(1, 2)
 			s.enlarge()
 			s.write(backdated, 3)
@@ -65,12 +70,13 @@ func TestHealLeavesRowsToTheSweepOnlyBehindAPoint(t *testing.T) {
 			heal := s.heal()
 			heal.Park = true
 			c.change(s, &heal)
+			last := s.lastSequence()
 			_, err := heal.Run(sandbox.Patient(t), s.inspect())
 			s.must(err)
 			if c.short {
-				s.expectAfter(2, 4)
+				s.expectAfter(last, 4)
 			} else {
-				s.expectAfter(2, 3, 4)
+				s.expectAfter(last, 3, 4)
 			}
 			if s.hasDuty() != c.short {
 				t.Errorf("there is a duty: %t", s.hasDuty())
@@ -87,12 +93,21 @@ func TestHealExaminesASlotThatExists(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	pg := ownPostgres(t)
+	const openJournal = `INSERT INTO relay_state.slots VALUES ($1, 'heal', 1, '{"open": true}', pg_current_xact_id())`
 	for story, play := range map[string]func(*scene){
 		"an examination was interrupted": func(s *scene) {
 			s.write(recent, 3)
 			s.skip()
-			s.Exec(`INSERT INTO relay_state.slots VALUES ($1, 'heal', 1, '{"open": true, "server": "earlier"}', pg_current_xact_id())`, s.Slot)
+			s.Exec(openJournal, s.Slot)
 			s.must(s.runHeal())
+			s.expectAfter(2, 3)
+		},
+		"it has skipped nothing": func(s *scene) {
+			s.write(recent, 3)
+			s.Exec(`DELETE FROM outbox WHERE payload = '3'`) // only this slot can deliver the event
+			s.Exec(openJournal, s.Slot)
+			s.must(s.runHeal())
+			s.deliver()
 			s.expectAfter(2, 3)
 		},
 		"another relay has replaced it since the inspection": func(s *scene) {
@@ -159,32 +174,63 @@ func TestNextRepairSendsTheRestOfTheRowsInDoubt(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	pg := ownPostgres(t)
-	for name, next := range map[string]func(*scene) error{"automatic": (*scene).runHeal, "manual": (*scene).runRepair} {
+	automatic := func(ctx context.Context, s *scene) func() error {
+		seen := s.inspect()
+		heal := s.heal()
+		return func() error {
+			_, err := heal.Run(ctx, seen)
+			return err
+		}
+	}
+	manual := func(ctx context.Context, s *scene) func() error {
+		r := s.repair()
+		r.Where = "payload = '3'" // which must not choose that event a second time
+		r.Agree = func(plan balance.Plan) (bool, error) { return plan.Send <= 2, nil }
+		return func() error {
+			_, _, err := r.Run(ctx)
+			return err
+		}
+	}
+	type prepared func(context.Context, *scene) func() error
+	for name, c := range map[string]struct{ first, next prepared }{
+		"automatic, automatic": {automatic, automatic},
+		"automatic, manual":    {automatic, manual},
+		"manual, automatic":    {manual, automatic},
+		"manual, manual":       {manual, manual},
+	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
-			s.deliverAudited(1, 2)
+			s.deliver(1, 2)
 			loseReceiptAndMessage(s)
+			s.promote(pg)
 			s.limitMessages(3)
 			ctx, stop := context.WithCancel(sandbox.Patient(t))
+			defer stop()
+			first := c.first(ctx, s)
 			stopped := make(chan error, 1)
-			seen := s.inspect()
-			heal := s.heal()
-			go func() {
-				_, err := heal.Run(ctx, seen)
-				stopped <- err
-			}()
-			s.await(`EXISTS (SELECT FROM relay_state.ledger WHERE last_seq = 4)`)
+			go func() { stopped <- first() }()
+			sandbox.WaitFor(t, harness.Limit, "the first event has its receipt", func() (bool, error) {
+				return len(stopped) > 0 || s.text(`EXISTS (SELECT FROM relay_state.ledger WHERE last_seq = 4)`) == "true", nil
+			})
 			stop()
 			if err := <-stopped; !errors.Is(err, context.Canceled) {
 				t.Fatalf("the first repair has ended with %v", err)
 			}
-			s.await(`NOT EXISTS (SELECT FROM pg_replication_slots) AND NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory')`)
-			s.Exec(`DELETE FROM relay_state.slots WHERE section = 'horizon'`) // which shows that the hole is recent, too
+			s.await(`NOT EXISTS (SELECT FROM pg_replication_slots UNION ALL SELECT FROM pg_locks WHERE locktype = 'advisory')`)
 			s.limitMessages(-1)
-			s.must(next(s))
+			s.must(c.next(sandbox.Patient(t), s)())
 			s.expectAfter(3, 3, 4)
 		})
 	}
+}
+
+// promote gives the server a new timeline, as a failover does.
+func (s *scene) promote(pg *sandbox.Postgres) {
+	s.t.Helper()
+	s.must(pg.Promote(s.t.Context()))
+	conn, err := pgx.Connect(s.t.Context(), s.Database)
+	s.must(err)
+	s.Conn = conn // which the world closes
 }
 
 func asWorkQueue(c *jetstream.StreamConfig) { c.Retention = jetstream.WorkQueuePolicy }

@@ -1,6 +1,7 @@
 package balance_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -94,4 +95,47 @@ func TestLateSendingNeedsADutyAndARowThatWasNeverStored(t *testing.T) {
 		t.Error("the audit goes on without its slot")
 	}
 	s.expectAfter(last)
+}
+
+// noteCleanSweeps adds a row to a table for each new horizon, which a later fault would withdraw again.
+const noteCleanSweeps = `CREATE TABLE clean_sweeps ();
+	CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+		INSERT INTO public.clean_sweeps DEFAULT VALUES; RETURN NULL; END $$;
+	CREATE TRIGGER note AFTER UPDATE ON relay_state.slots FOR EACH ROW
+		WHEN (NEW.section = 'horizon' AND NEW.value ? 'xmin' AND NEW.value -> 'xmin' IS DISTINCT FROM OLD.value -> 'xmin')
+		EXECUTE FUNCTION note()`
+
+// I13: a sweep whose sending fails has not passed. The test holds the repair's lock, as an operator's repair would.
+// Event 4 can never be stored, so it must still be reported afterwards.
+func TestDutyOutlastsAFailedSending(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := ownPostgres(t)
+	for name, size := range map[string]func(*scene){"small": func(*scene) {}, "in slices": (*scene).enlarge} {
+		t.Run(name, func(t *testing.T) {
+			s := newScene(t, harness.Config{Postgres: pg})
+			s.deliverAudited(1, 2)
+			size(s)
+			s.write(backdated, 3)
+			s.Exec(`INSERT INTO outbox VALUES ($1, 'not a subject', '4', `+backdated+`)`, eventID(4))
+			s.skip()
+			s.owe(s.Slot)
+			s.Exec(noteCleanSweeps)
+			s.Exec(`SELECT pg_advisory_lock(hashtextextended('relay repair ' || $1, 0))`, s.Slot)
+			relay := s.Start("--audit-every=100ms", "--audit-sweep-rate=10GB")
+			sandbox.WaitFor(t, harness.Limit, "the sending fails", func() (bool, error) {
+				return !s.hasDuty() || strings.Contains(relay.Log(), balance.ErrBusy.Error()), nil
+			})
+			if !s.hasDuty() {
+				t.Fatal("I13: the duty has ended, and its event is not sent")
+			}
+			s.Exec(`SELECT pg_advisory_unlock_all()`)
+			sandbox.WaitFor(t, harness.Limit, "the duty ends", func() (bool, error) { return !s.hasDuty(), nil })
+			s.expectAfter(2, 3)
+			relay.WaitLog("code=events_missing events=1")
+			if s.text(`SELECT count(*) FROM clean_sweeps`) != "0" {
+				t.Error("an event is missing, and a sweep has stored a horizon")
+			}
+		})
+	}
 }

@@ -48,7 +48,7 @@ func TestAutomaticRepairEndsWithItsLease(t *testing.T) {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(sandbox.Stretch(sandbox.Patience)):
+		case <-time.After(sandbox.Patience):
 			t.Error("the repair goes on without its lock")
 		}
 		return ctx.Err()
