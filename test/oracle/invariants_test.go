@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ const leftToOperator check = "left-to-operator"
 const noAudit = "0"
 
 // Each script passes with relay as it is, and fails with the faults of testdata/mutants/invariants.txt that break its invariant.
+// The guards do the same with tests of single packages.
 func TestInvariantsCatchMutants(t *testing.T) {
 	t.Parallel()
 	sandbox.Full(t)
@@ -24,10 +26,9 @@ func TestInvariantsCatchMutants(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	binary, err := mutant.BuildShortPath(t.Context(), t.TempDir(), sliceRows, bugs...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runGuards(t)
+	dir := t.TempDir()
+	build := sync.OnceValues(func() (string, error) { return mutant.BuildShortPath(t.Context(), dir, sliceRows, bugs...) })
 	plain := setups.Plain()
 	reusableIDs := setups.Setup{setups.DerivedUUID, setups.WorkQueue, setups.Kept, setups.DefaultTable, setups.Owner, setups.NoFault}
 	for _, c := range []struct {
@@ -47,6 +48,10 @@ func TestInvariantsCatchMutants(t *testing.T) {
 	} {
 		play := func(t *testing.T, fault string) error {
 			t.Parallel()
+			binary, err := build()
+			if err != nil {
+				t.Fatal(err)
+			}
 			o := options{rounds: 1, relay: binary, script: c.script, scripted: c.setup, env: []string{"MUTANT=" + fault}}
 			return run(t.Context(), o, t.Output())
 		}
