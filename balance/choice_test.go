@@ -25,7 +25,7 @@ func TestRepairSendsOnlyWhatWasAskedFor(t *testing.T) {
 		{story: "the operator declines", where: "true", declined: true},
 		{story: "only binds each part of where", where: "true OR false", only: "false"},
 		{story: "only excludes missing events", only: is(missingEvent), sends: []int{missingEvent}},
-		{story: "where adds, and excludes nothing", where: "false", sends: []int{removedEvent, parkedEvent, oldMissingEvent}},
+		{story: "where excludes nothing", where: "false", sends: []int{removedEvent, parkedEvent, oldMissingEvent}},
 		{story: "where adds the earlier event", where: "true", sends: []int{earlierEvent}},
 		{story: "nothing is left", where: "true"},
 	} {
@@ -162,7 +162,8 @@ func TestEverySenderTakesTheRepairsLock(t *testing.T) {
 		asked = true
 		_, _, errAccept := accept.Run(sandbox.Patient(t))
 		for sender, err := range map[string]error{
-			"a manual repair": s.runRepair(), "an automatic one": s.runHeal(), "the audit": s.runSendLate(), "accept": errAccept,
+			"a manual repair": s.runRepair(), "an automatic one": s.runHeal(),
+			"the audit": s.runSendLate(), "accept": errAccept,
 		} {
 			if !errors.Is(err, balance.ErrBusy) {
 				t.Errorf("%s beside a repair: %v", sender, err)

@@ -127,10 +127,8 @@ func TestHealExaminesASlotThatExists(t *testing.T) {
 			seen := s.inspect()
 			s.must(s.runRepair())
 			s.Start("--audit-every=1h").WaitLog("msg=leading")
-			before := s.stateOf(s.Slot)
-			_, err := s.heal().Run(sandbox.Patient(s.t), seen)
-			if after := s.stateOf(s.Slot); err != nil || after != before {
-				s.t.Errorf("the state has changed from %s to %s: %v", before, after, err)
+			if _, err := s.heal().Run(sandbox.Patient(s.t), seen); err != nil || s.hasDuty() {
+				s.t.Errorf("the leader has got a duty: %t: %v", s.hasDuty(), err)
 			}
 		},
 		"a refusal applies to the rows before the lookback": func(s *scene) {
@@ -174,24 +172,24 @@ func TestNextRepairSendsTheRestOfTheRowsInDoubt(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	pg := ownPostgres(t)
-	automatic := func(ctx context.Context, s *scene) func() error {
+	automatic := func(s *scene) func(context.Context) error {
 		seen := s.inspect()
 		heal := s.heal()
-		return func() error {
+		return func(ctx context.Context) error {
 			_, err := heal.Run(ctx, seen)
 			return err
 		}
 	}
-	manual := func(ctx context.Context, s *scene) func() error {
+	manual := func(s *scene) func(context.Context) error {
 		r := s.repair()
 		r.Where = "payload = '3'" // which must not choose that event a second time
 		r.Agree = func(plan balance.Plan) (bool, error) { return plan.Send <= 2, nil }
-		return func() error {
+		return func(ctx context.Context) error {
 			_, _, err := r.Run(ctx)
 			return err
 		}
 	}
-	type prepared func(context.Context, *scene) func() error
+	type prepared func(*scene) func(context.Context) error
 	for name, c := range map[string]struct{ first, next prepared }{
 		"automatic, automatic": {automatic, automatic},
 		"automatic, manual":    {automatic, manual},
@@ -206,9 +204,9 @@ func TestNextRepairSendsTheRestOfTheRowsInDoubt(t *testing.T) {
 			s.limitMessages(3)
 			ctx, stop := context.WithCancel(sandbox.Patient(t))
 			defer stop()
-			first := c.first(ctx, s)
+			first := c.first(s)
 			stopped := make(chan error, 1)
-			go func() { stopped <- first() }()
+			go func() { stopped <- first(ctx) }()
 			sandbox.WaitFor(t, harness.Limit, "the first event has its receipt", func() (bool, error) {
 				return len(stopped) > 0 || s.text(`EXISTS (SELECT FROM relay_state.ledger WHERE last_seq = 4)`) == "true", nil
 			})
@@ -218,7 +216,7 @@ func TestNextRepairSendsTheRestOfTheRowsInDoubt(t *testing.T) {
 			}
 			s.await(`NOT EXISTS (SELECT FROM pg_replication_slots UNION ALL SELECT FROM pg_locks WHERE locktype = 'advisory')`)
 			s.limitMessages(-1)
-			s.must(c.next(sandbox.Patient(t), s)())
+			s.must(c.next(s)(sandbox.Patient(t)))
 			s.expectAfter(3, 3, 4)
 		})
 	}

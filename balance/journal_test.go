@@ -38,9 +38,11 @@ func TestJournalIsThatOfOneSlotOnOneServer(t *testing.T) {
 	check(err)
 	oldest := server.At.Add(-healing.LoopPeriod).UTC()
 	noted := journal{
-		Open: true, Server: empty.Server, Healed: []time.Time{oldest}, Sending: true, Recent: true, Manual: true, RecentAfter: 1,
+		Open: true, Server: empty.Server, Healed: []time.Time{oldest},
+		Sending: true, Recent: true, Manual: true, RecentAfter: 1,
 	}
 	check(noted.save(ctx, conn, "own"))
+	restart := func(s *slot.State) { s.Started = s.Started.Add(time.Microsecond) }
 	aged := noted
 	aged.Healed = []time.Time{}
 
@@ -51,7 +53,7 @@ func TestJournalIsThatOfOneSlotOnOneServer(t *testing.T) {
 	}{
 		"the same server":  {"own", func(*slot.State) {}, noted},
 		"a moment later":   {"own", func(s *slot.State) { s.At = s.At.Add(time.Microsecond) }, aged},
-		"after a restart":  {"own", func(s *slot.State) { s.Started = s.Started.Add(time.Microsecond) }, journal{Open: true}},
+		"after a restart":  {"own", restart, journal{Open: true}},
 		"after a failover": {"own", func(s *slot.State) { s.Timeline = "another" }, journal{Open: true}},
 		"another slot":     {"neighbour", func(*slot.State) {}, journal{}},
 	} {

@@ -28,7 +28,9 @@ func TestInvariantsCatchMutants(t *testing.T) {
 	}
 	runGuards(t)
 	dir := t.TempDir()
-	build := sync.OnceValues(func() (string, error) { return mutant.BuildShortPath(t.Context(), dir, sliceRows, bugs...) })
+	build := sync.OnceValues(func() (string, error) {
+		return mutant.BuildShortPath(t.Context(), dir, sliceRows, bugs...)
+	})
 	plain := setups.Plain()
 	reusableIDs := setups.Setup{setups.DerivedUUID, setups.WorkQueue, setups.Kept, setups.DefaultTable, setups.Owner, setups.NoFault}
 	for _, c := range []struct {

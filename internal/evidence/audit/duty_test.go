@@ -112,7 +112,9 @@ func (s *auditState) leader() (*Auditor, *facts) {
 	now.stream.Observed.Messages = 20
 	horizon := now.horizon()
 	now.stream.Before.Stream = horizon.Stream
-	now.point = &reconcile.Point{At: time.Unix(100, 0), Relations: horizon.Relations, Stream: horizon.Stream, Sequence: 10}
+	now.point = &reconcile.Point{
+		At: time.Unix(100, 0), Relations: horizon.Relations, Stream: horizon.Stream, Sequence: 10,
+	}
 	horizon.Sequence = 10
 	horizon.Point = now.point
 	s.must(reconcile.SaveHorizon(s.t.Context(), s.conn, "own", &horizon))
@@ -128,6 +130,7 @@ func (s *auditState) leader() (*Auditor, *facts) {
 func TestOnlyAWholeLaterSweepEndsTheDuty(t *testing.T) {
 	t.Parallel()
 	s := newAuditState(t)
+	leavePending := func(w *sweep) { w.tally.Counts[verdict.Pending] = 1 }
 	errSweep := errors.New("the sweep has failed")
 	for story, c := range map[string]struct {
 		change func(*sweep)
@@ -137,7 +140,7 @@ func TestOnlyAWholeLaterSweepEndsTheDuty(t *testing.T) {
 		"the sweep has passed":          {change: func(*sweep) {}},
 		"it began before the duty":      {change: func(w *sweep) { w.Duty = 0 }, want: laterDuty},
 		"it began under an earlier one": {change: func(w *sweep) { w.Duty = firstDuty }, want: laterDuty},
-		"a row is pending":              {change: func(w *sweep) { w.tally.Counts[verdict.Pending] = 1 }, want: laterDuty},
+		"a row is pending":              {change: leavePending, want: laterDuty},
 		"it has not seen one table":     {change: func(w *sweep) { w.start.unlisted = true }, want: laterDuty},
 		"it has failed":                 {change: func(w *sweep) { w.err = errSweep }, want: laterDuty, fails: true},
 		"the end cannot be stored":      {change: func(*sweep) { s.refuse("duty") }, want: laterDuty, fails: true},

@@ -67,7 +67,9 @@ func TestPassMovesThePointOnlyOverWhatItHasSeen(t *testing.T) {
 		a.position.Moments = append(a.position.Moments, moment{At: time.Unix(800, 0)}) // whose writers still run
 		a.position.Backdating.Yesterday = 7
 		s.must(a.movePoint(t.Context(), s.conn, now, c.through, c.slotPassed))
-		if sequence, at := s.storedPoint(), s.stored("horizon", "point,at"); sequence != c.sequence || at != c.at {
+		sequence := s.storedPoint()
+		at := s.stored("horizon", "point,at")
+		if sequence != c.sequence || at != c.at {
 			t.Errorf("%s: the point is at %q and %q, want %q and %q", story, sequence, at, c.sequence, c.at)
 		}
 		if backdating := s.stored("horizon", "point,backdating_ns"); c.sequence != "" && backdating != "7" {
@@ -88,14 +90,14 @@ func TestOnlyACleanSweepStoresHorizonAndPoint(t *testing.T) {
 		change         func(*Auditor, *sweep)
 		horizon, point string
 	}{
-		"all rows are stored":           {counts(verdict.Stored), "20", "20"},
-		"a row is pending":              {counts(verdict.Pending), "10", ""},
-		"a row is missing":              {counts(verdict.Missing), "", ""},
-		"a row is unknown":              {counts(verdict.Unknown), "", ""},
-		"a slice has found a fault":     {func(_ *Auditor, w *sweep) { w.found.Missing = 1 }, "", ""},
-		"a pass beside it has":          {func(a *Auditor, _ *sweep) { a.position.SinceSweep.Unknown = 1 }, "", ""},
-		"there was trouble meanwhile":   {func(a *Auditor, _ *sweep) { a.noteSign("trouble") }, "20", ""},
-		"the last message lacks a note": {func(_ *Auditor, w *sweep) { w.point.Sequence-- }, "20", ""},
+		"all rows are stored":         {counts(verdict.Stored), "20", "20"},
+		"a row is pending":            {counts(verdict.Pending), "10", ""},
+		"a row is missing":            {counts(verdict.Missing), "", ""},
+		"a row is unknown":            {counts(verdict.Unknown), "", ""},
+		"a slice has found a fault":   {func(_ *Auditor, w *sweep) { w.found.Missing = 1 }, "", ""},
+		"a pass beside it has":        {func(a *Auditor, _ *sweep) { a.position.SinceSweep.Unknown = 1 }, "", ""},
+		"there was trouble meanwhile": {func(a *Auditor, _ *sweep) { a.noteSign("trouble") }, "20", ""},
+		"a receipt is not written":    {func(_ *Auditor, w *sweep) { w.point.Sequence-- }, "20", ""},
 	} {
 		a, now := s.leader()
 		s.must(a.withdrawPoint(t.Context(), s.conn, now))
@@ -103,7 +105,9 @@ func TestOnlyACleanSweepStoresHorizonAndPoint(t *testing.T) {
 		swept.point.Sequence = 20
 		c.change(a, swept)
 		s.must(a.finishSweep(t.Context(), s.conn, now, swept))
-		if horizon, point := s.stored("horizon", "sequence"), s.storedPoint(); horizon != c.horizon || point != c.point {
+		horizon := s.stored("horizon", "sequence")
+		point := s.storedPoint()
+		if horizon != c.horizon || point != c.point {
 			t.Errorf("%s: the horizon is at %q and the point at %q, want %q and %q", story, horizon, point, c.horizon, c.point)
 		}
 	}
