@@ -97,7 +97,20 @@ func TestManualsConstraintAdmitsOnlyASCII(t *testing.T) {
 // The test plays a client that gets an event and never answers, and then the runbook's command of the NATS tool.
 func TestRunbookPassesAnUnreadableMessageOn(t *testing.T) {
 	t.Parallel()
-	r := followManual(t)
+	t.Run("in a service that prunes", func(t *testing.T) {
+		t.Parallel()
+		followManual(t).passUnreadableMessageOn()
+	})
+	t.Run("in a service without any row", func(t *testing.T) {
+		t.Parallel()
+		r := followManual(t)
+		r.execInbox(`DELETE FROM inbox_horizons`)
+		r.passUnreadableMessageOn()
+	})
+}
+
+func (r *reader) passUnreadableMessageOn() {
+	t := r.t
 	var settings jetstream.ConsumerConfig
 	check(t, json.Unmarshal([]byte(readRecipe(t, r.manual).settings), &settings))
 	consumer, err := r.JS.CreateConsumer(t.Context(), "OUTBOX", settings)
@@ -123,8 +136,11 @@ func TestRunbookPassesAnUnreadableMessageOn(t *testing.T) {
 	if got := taken.Headers().Get(outbox.HeaderAggregateID); got != "city-Zürich" {
 		t.Fatalf("the command takes an event of %s", got)
 	}
-	r.expectVerdict(3, counts{"lost": 1, "waiting": 1})
-	r.redeliver()
+	dryRun := readPage(t, "runbook.md").block(t, "--pruned-before never --dry-run")
+	if counted := r.succeeds(dryRun); !strings.Contains(counted, "would handle 1 lost event") {
+		t.Fatalf("the dry run prints:\n%s", counted)
+	}
+	r.succeeds(strings.TrimSuffix(dryRun, " --dry-run"))
 
 	r.startReplica()
 	r.expectEffects()

@@ -69,8 +69,14 @@ func newMove(t *testing.T, policy jetstream.DeliverPolicy) *move {
 	return m
 }
 
-// psql pastes a block into a shell, and returns the rows that it prints, without blanks.
+// psql pastes a block, and returns the rows of counts that it prints, without blanks.
 func (m *move) psql(block int) (rows []string) {
+	m.t.Helper()
+	return regexp.MustCompile(`(?m)^.*\|\d+$`).FindAllString(strings.ReplaceAll(m.paste(block), " ", ""), -1)
+}
+
+// paste runs a block in a shell, and returns its output.
+func (m *move) paste(block int) string {
 	m.t.Helper()
 	shell := exec.CommandContext(m.t.Context(), "sh", "-ec", m.blocks[block])
 	shell.Env = []string{"PATH=" + os.Getenv("PATH"), "CONSUMER_DATABASE_URL=" + m.consumerURL}
@@ -78,18 +84,23 @@ func (m *move) psql(block int) (rows []string) {
 	if err != nil || strings.Contains(string(output), "ERROR") {
 		m.t.Fatalf("%s\n%v:\n%s", m.blocks[block], err, output)
 	}
-	return regexp.MustCompile(`(?m)^.*\|\d+$`).FindAllString(strings.ReplaceAll(string(output), " ", ""), -1)
+	return string(output)
 }
 
-// verify pastes the first block until it succeeds, and returns the counts of each service.
+// verify pastes the first block, which must succeed, and returns the counts of each service.
 func (m *move) verify() map[string]effectCounts {
 	m.t.Helper()
 	line := strings.ReplaceAll(strings.TrimSpace(m.blocks[moveVerify]), "$CONSUMER_DATABASE_URL", m.consumerURL)
 	var got result
+	// On a busy machine, relay can take longer for the newest events than verify waits.
 	sandbox.WaitFor(m.t, time.Minute, "verify finds no event pending", func() (bool, error) {
-		got = relay(m.t, m.without("RELAY_INBOX_URL"), "", shellArguments(m.t, line+" --json")...)
-		return got.code == exitOK, textError(got.stdout + got.stderr)
+		got = relay(m.t, m.without("RELAY_INBOX_URL"), "", shellArguments(m.t, line)...)
+		return !strings.Contains(got.stdout, "EVENTS ARE PENDING"), textError(got.stdout)
 	})
+	if got.code != exitOK {
+		m.t.Fatalf("%s: %+v", line, got)
+	}
+	got = relay(m.t, m.env, "verify --effects --json")
 	var answer struct{ Consumers []effects.Balance }
 	m.check(json.Unmarshal([]byte(got.stdout), &answer))
 	counts := map[string]effectCounts{}
@@ -177,9 +188,10 @@ func TestMoveAHandlerByTheManual(t *testing.T) {
 			m := newMove(t, policy)
 			m.commit("placed", "cancelled")
 			m.exec(`CREATE TABLE unwanted AS SELECT id FROM outbox WHERE ` + fmt.Sprint(policy == jetstream.DeliverNewPolicy))
-			// The recent ids come behind several batches of the copy, which hold ids that no redelivery needs.
-			m.exec(`INSERT INTO processed_events (consumer, event_id, processed_at)
-				SELECT 'shipping', repeat('x', 1000) || n, now() - interval '12 days' FROM generate_series(1, 15000) n`)
+			// These fill several batches of the copy. Each block has ids that it must copy, and ids that are too old.
+			m.exec(`INSERT INTO processed_events (consumer, event_id, processed_at, fingerprint)
+				SELECT 'shipping', kind || n || repeat('x', 500), now() - age::interval, int4send(n)
+				FROM generate_series(1, 3000) n, (VALUES ('recent', '10 days'), ('old', '12 days')) v (kind, age) ORDER BY n`)
 			m.exec(`INSERT INTO inbox_horizons VALUES ('shipping', now() - interval '13 days')`)
 
 			m.moveUnderWrites()
@@ -194,15 +206,14 @@ func TestMoveAHandlerByTheManual(t *testing.T) {
 			if got := counts["refunds"][effects.Handled]; got != uint64(wanted/2) {
 				t.Errorf("verify counts %d handled events of refunds, want %d: %v", got, wanted/2, counts)
 			}
-			if n := m.count(`processed_events WHERE consumer = 'refunds' AND event_id LIKE 'xxx%'`); n > 0 {
-				t.Errorf("%d ids were copied that no redelivery needs", n)
-			}
 			if m.count(`inbox_horizons WHERE consumer = 'refunds' AND pruned_before IS NOT NULL`) != 1 {
 				t.Error("refunds does not know how far its ids were pruned")
 			}
 
 			before := m.count(`processed_events`)
-			m.psql(moveCopy)
+			if rows := m.psql(moveCopy); len(rows) != 1 || strings.HasSuffix(rows[0], "|0") {
+				t.Errorf("the comparison prints %q, although shipping has further ids", rows)
+			}
 			if copied := m.count(`processed_events`) - before; copied > 0 {
 				t.Errorf("after the move, the copy has added %d ids", copied)
 			}
@@ -229,7 +240,9 @@ func (m *move) moveUnderWrites() {
 	m.awaitMore("effects")
 
 	m.exec(`SELECT pg_advisory_lock(1)`)
-	m.awaitMore("outbox")
+	sandbox.WaitFor(m.t, time.Minute, "more events are delivered than are in work", func() (bool, error) {
+		return m.info("shipping").NumAckPending > 20, nil
+	})
 	var stopping sync.WaitGroup
 	stopping.Go(stopOld)
 	m.awaitMore("outbox")
@@ -242,19 +255,34 @@ func (m *move) moveUnderWrites() {
 	if rows := m.psql(moveCheck); !slices.Equal(rows, []string{"0|0|0"}) {
 		m.t.Fatalf("the check prints %q", rows)
 	}
-	rows := m.psql(moveCopy)
-	slices.Sort(rows)
-	handled := m.count("effects")
-	if want := []string{fmt.Sprint("refunds|", handled), fmt.Sprint("shipping|", handled)}; !slices.Equal(rows, want) {
-		m.t.Fatalf("the copy prints %q, want %q", rows, want)
+	m.copyIDs()
+	hasStart := strings.Contains(m.paste(moveTakeOver), "refunds")
+	if hasStart != (m.policy == jetstream.DeliverNewPolicy) {
+		m.t.Fatalf("the step says that refunds has a start: %t", hasStart)
 	}
-	m.psql(moveTakeOver)
 	m.awaitMore("outbox")
 	m.deploy("refunds", map[string]handler{"cancelled": recordEffect})
 	passOver := func(context.Context, pgx.Tx, inbox.Message) error { return nil }
 	m.deploy("shipping", map[string]handler{"placed": recordEffect, "cancelled": passOver})
 	m.awaitMore("outbox")
 	stopWriting()
+}
+
+// copyIDs pastes the copy, and compares both services' rows.
+func (m *move) copyIDs() {
+	m.t.Helper()
+	const rowsOf = `SELECT event_id, processed_at, fingerprint FROM processed_events WHERE consumer = `
+	const wanted = rowsOf + `'shipping' AND event_id NOT LIKE 'old%'`
+	want := fmt.Sprint(m.count(`(`+wanted+`) w`), "|0")
+	if rows := m.psql(moveCopy); !slices.Equal(rows, []string{want}) {
+		m.t.Fatalf("the copy prints %q, want %s", rows, want)
+	}
+	if n := m.count(`(` + wanted + ` EXCEPT ` + rowsOf + `'refunds') d`); n > 0 {
+		m.t.Fatalf("%d rows were not copied as they are", n)
+	}
+	if n := m.count(`(` + rowsOf + `'refunds' EXCEPT ` + wanted + `) d`); n > 0 {
+		m.t.Fatalf("%d rows were copied that no redelivery needs", n)
+	}
 }
 
 func (m *move) info(durable string) *jetstream.ConsumerInfo {
@@ -274,7 +302,7 @@ func (m *move) awaitAcks(durables ...string) {
 	}
 }
 
-// Each count of the check meets its fault. A dead letter that was discarded has its id recorded, and is no obstacle.
+// Each count of the check meets its fault. A dead letter that was discarded is no obstacle.
 func TestMoveIsRuledOutByTheCheck(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
