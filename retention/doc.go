@@ -17,7 +17,7 @@
 //
 // # Tests
 //
-// Most of its tests are in other packages:
+// Beside its own tests, these run it:
 //
 //	go test ./test ./internal/workflow -run 'Prune|Retention|Partition|SlowPass|StalledPass'
 package retention

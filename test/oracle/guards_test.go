@@ -25,6 +25,14 @@ func guards() []guard {
 			"balance", "^TestHealSendsTheRowsOfAnAttachedPartition$", "has sent 1 of 2 events",
 		},
 		{
+			"deletion", "partition-not-locked",
+			"retention", "^TestRowThatCommitsDuringTheDropStays$/beside", "table y2020 is gone",
+		},
+		{
+			"limit", "uncounted-events-ignored",
+			"slot", "^TestDropRefusesASingleEvent$", "gone, with an event undelivered",
+		},
+		{
 			"clause", "unstored-duty-ignored",
 			"balance", "^TestRepairStopsAtARefusedWrite$/^short_path$/duty", "has not stopped at the write of the duty",
 		},

@@ -69,7 +69,7 @@
 //
 // # Tests
 //
-// Most of its tests are in other packages:
+// Beside its own tests, these run it:
 //
 //	go test ./test -run 'Audit|Sweep|Ledger.*Expire|HalfDetached|DroppedClaims|VerifiedTime|ShortPath'
 package audit
