@@ -124,7 +124,7 @@ func (r *reader) passUnreadableMessageOn() {
 	check(t, r.expire(unanswered))
 
 	command := readPage(t, "runbook.md").block(t, "nats consumer next")
-	names := regexp.MustCompile(`^nats consumer next (\w+) (\w+) --ack `).FindStringSubmatch(command)
+	names := regexp.MustCompile(`^nats consumer next (\w+) (\w+) --ack$`).FindStringSubmatch(command)
 	if names == nil {
 		t.Fatalf("the test cannot play %s", command)
 	}
