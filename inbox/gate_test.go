@@ -34,3 +34,26 @@ func TestGate(t *testing.T) {
 		})
 	}
 }
+
+// Work waits for each conflict ahead of it, also for one that is still waiting itself, and for no longer than that.
+func TestGateWaitsForAllThatIsAhead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, began := newGate(time.Hour), time.Now()
+		work := func(p *pass, takes time.Duration) {
+			go func() {
+				defer g.enter(p)()
+				wait(nil, takes)
+			}()
+			synctest.Wait()
+		}
+		work(&pass{}, time.Second)
+		work(&pass{}, time.Minute)
+		work(&pass{}, 0)
+		work(&pass{alone: true}, time.Minute)
+		g.enter(&pass{})()
+		if waited := time.Since(began); waited != 2*time.Minute {
+			t.Errorf("waited %s", waited)
+		}
+	})
+}

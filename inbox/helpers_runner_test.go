@@ -2,11 +2,15 @@ package inbox
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/consumer/inboxdb"
@@ -161,4 +165,84 @@ func (m *consumerWorld) doUnblocked(work func() error) {
 		m.t.Fatal("the work waits for the other transaction")
 	}
 	m.must(result())
+}
+
+// idsIn returns the service's event ids in a table, in the order of the ids. A WHERE clause may follow the table.
+func (m *consumerWorld) idsIn(table string) (ids string) {
+	m.t.Helper()
+	query := `SELECT coalesce(string_agg(event_id, ' ' ORDER BY event_id), '') FROM ` + table
+	m.must(m.pool.QueryRow(m.t.Context(), withoutNeighbours(query)).Scan(&ids))
+	return ids
+}
+
+// startOver deletes the effects and the service's records, so that the next case of a test can use the same world.
+func (m *consumerWorld) startOver() {
+	m.t.Helper()
+	statements := `DELETE FROM effects`
+	for _, table := range []string{Table, SequencesTable, DeadTable, HeldTable, "inbox_discarded"} {
+		statements += fmt.Sprintf(`; DELETE FROM %s WHERE consumer = '%s'`, table, m.name)
+	}
+	m.exec(statements)
+}
+
+// events returns the first deliveries of event.
+func (m *consumerWorld) events(n, aggregates int) (events []*delivery) {
+	for i := range n {
+		events = append(events, m.event(i, aggregates))
+	}
+	return events
+}
+
+func joined(events []*delivery) string { return strings.Join(idsOf(events), " ") }
+
+// inBackground calls work until stop, or until the end of the test. stop waits for it.
+func inBackground(t testing.TB, work func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { work(ctx) })
+	stop = func() {
+		cancel()
+		running.Wait()
+	}
+	t.Cleanup(stop)
+	return stop
+}
+
+// sentMsg is a message of JetStream that keeps the consumer's last answer to it.
+type sentMsg struct {
+	jetstream.Msg
+	header nats.Header
+	meta   jetstream.MsgMetadata
+	answer string
+}
+
+func (m *sentMsg) Metadata() (*jetstream.MsgMetadata, error) { return &m.meta, nil }
+func (m *sentMsg) Headers() nats.Header                      { return m.header }
+func (*sentMsg) Subject() string                             { return "x" }
+func (*sentMsg) Data() []byte                                { return nil }
+func (m *sentMsg) Ack() error                                { return m.keep("ack") }
+func (m *sentMsg) DoubleAck(context.Context) error           { return m.keep("ack") }
+func (m *sentMsg) Nak() error                                { return m.keep("nak") }
+func (m *sentMsg) TermWithReason(string) error               { return m.keep("term") }
+
+func (m *sentMsg) keep(answer string) error {
+	m.answer = answer
+	return nil
+}
+
+// answerable gives each event a sentMsg. The function returns the answers so far, with "-" for none.
+func answerable(events []*delivery) (answers func() string) {
+	var messages []*sentMsg
+	for _, d := range events {
+		msg := &sentMsg{answer: "-"}
+		d.msg = msg
+		messages = append(messages, msg)
+	}
+	return func() string {
+		var all []string
+		for _, msg := range messages {
+			all = append(all, msg.answer)
+		}
+		return strings.Join(all, " ")
+	}
 }
