@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -12,8 +13,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/sandbox"
 )
 
@@ -328,4 +331,95 @@ func TestSplitBatchGetsTheCommittedMessages(t *testing.T) {
 		return effect(ctx, tx, msg)
 	}})
 	m.expect(3, 1)
+}
+
+// A helper ends the transaction, and the handler's own Commit then fails without doubt. Another attempt would take a
+// committed claim for a duplicate, so the event needs a dead letter: as a delivery, and in a retry.
+func TestHandlersCommitFailsAfterAHelpers(t *testing.T) {
+	t.Parallel()
+	m := openConsumerWorld(t)
+	conn, err := pgx.Connect(t.Context(), m.url)
+	m.must(err)
+	defer conn.Close(t.Context())
+	for name, helper := range map[string]func(context.Context, pgx.Tx) error{
+		"the transaction is closed": endings()["commit by method"],
+		"the next one has failed": func(ctx context.Context, tx pgx.Tx) error {
+			_, _ = tx.Exec(ctx, `COMMIT AND CHAIN; SELECT 1/0`) // the helper hides the error
+			return nil
+		},
+	} {
+		handle := func(ctx context.Context, tx pgx.Tx, _ Message) error {
+			m.must(helper(ctx, tx))
+			return tx.Commit(ctx)
+		}
+		for _, db := range []DB{m.pool, otherDB{m.pool}, conn} {
+			m.startOver()
+			d := m.event(0, 1)
+			err := m.heldServer(Config{DB: db, Handle: handle}).process(t.Context(), []*delivery{d})
+			if !d.buried || m.idsIn(DeadTable) != "e0" {
+				t.Fatalf("%s on %T: the delivery returns %v, and has no dead letter", name, db, err)
+			}
+			if err := Retry(t.Context(), db, m.name, "e0", handle); err == nil || m.idsIn(DeadTable) != "e0" {
+				t.Errorf("%s on %T: the retry returns %v; dead: %q", name, db, err, m.idsIn(DeadTable))
+			}
+		}
+	}
+}
+
+// The database does not tell what has become of a failed attempt until the runner ends. The event must not be acked,
+// and its attempt must not count.
+func TestUnsettledAttemptIsLost(t *testing.T) {
+	t.Parallel()
+	m := openConsumerWorld(t)
+	r := m.heldServer(Config{DB: &refusingDB{m.pool, ".xx"}, Handle: failing(set())})
+	close(r.ending)
+	d := m.event(0, 1)
+	if err := r.process(t.Context(), []*delivery{d}); !errors.As(err, new(*inboxdb.LostError)) || d.buried {
+		t.Errorf("the attempt returns %v; buried: %t", err, d.buried)
+	}
+}
+
+// A retry changes its message, commits and fails. The new dead letter is the only copy, and must be the original.
+func TestDeadLetterOfARetryHasTheCommittedMessage(t *testing.T) {
+	t.Parallel()
+	m := openConsumerWorld(t)
+	m.insertDead(m.event(0, 1), "out of stock")
+	err := Retry(t.Context(), m.pool, m.name, "e0", func(ctx context.Context, tx pgx.Tx, msg Message) error {
+		clear(msg.Data)
+		clear(msg.Header)
+		return errors.Join(tx.Commit(ctx), ErrPermanent)
+	})
+	if dead := m.dead(); len(dead) != 1 || string(dead[0].Data) != `{"n":1}` || dead[0].AggregateID != "a0" {
+		t.Errorf("the retry returns %v; dead: %+v", err, dead)
+	}
+}
+
+// Each event of a failed batch gets its own payload and headers back, also from buffers that an earlier batch has used.
+func TestOriginalsOfABatch(t *testing.T) {
+	t.Parallel()
+	batch := func(tag string) []*delivery {
+		return []*delivery{
+			{Message: Message{Data: []byte(tag + "1"), Header: nats.Header{"A": {tag, "2"}}}},
+			{Message: Message{Header: nats.Header{}}},
+			{Message: Message{Data: []byte(tag + "345"), Header: nats.Header{"B": {tag}}}},
+		}
+	}
+	var restored, want []*delivery
+	for _, tag := range []string{"first", "second", "3"} {
+		events := batch(tag)
+		kept := keepOriginals(events...)
+		for _, d := range events {
+			clear(d.Data)
+			clear(d.Header)
+		}
+		kept.restore(events...)
+		kept.release()
+		restored = append(restored, events...)
+		want = append(want, batch(tag)...)
+	}
+	for i, d := range restored {
+		if !reflect.DeepEqual(d.Message, want[i].Message) {
+			t.Errorf("event %d has %q and %v", i, d.Data, d.Header)
+		}
+	}
 }

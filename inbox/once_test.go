@@ -147,3 +147,34 @@ func TestOnceConcurrently(t *testing.T) {
 		t.Errorf("%d effects, tried %d times; want 1 after 3 deaths", n, ran.Load())
 	}
 }
+
+// The caller commits and acks after nil. So the error of the effect must reach it, and so must that of the claim.
+func TestOnceReturnsEachError(t *testing.T) {
+	t.Parallel()
+	pool, url := shop(t)
+	db, err := sql.Open("pgx", url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	wrong := errors.New("out of stock")
+	for id, claimable := range map[string]bool{"e1": true, "\xff": false} {
+		check := func(name string, first bool, err error) {
+			if first != claimable || err == nil || errors.Is(err, wrong) != claimable {
+				t.Errorf("%s of %q returns %t and %v", name, id, first, err)
+			}
+		}
+		_ = pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
+			first, err := Once(t.Context(), tx, "ship", id, func(context.Context, pgx.Tx) error { return wrong })
+			check("Once", first, err)
+			return wrong
+		})
+		tx, err := db.BeginTx(t.Context(), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		first, err := OnceSQL(t.Context(), tx, "ship", id, func(context.Context, *sql.Tx) error { return wrong })
+		check("OnceSQL", first, err)
+		_ = tx.Rollback()
+	}
+}
