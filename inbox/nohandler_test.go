@@ -3,6 +3,8 @@ package inbox
 import (
 	"strings"
 	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
 )
 
 func TestSubjectIsNew(t *testing.T) {
@@ -35,6 +37,40 @@ func TestSubjectIsNew(t *testing.T) {
 	} {
 		if got := isNew(&Message{Subject: "b.x", StreamSequence: 10}, c.views); got != c.want {
 			t.Errorf("%s: %t", name, got)
+		}
+	}
+}
+
+// Partition 0 has had b.x from the start, and partition 1 has got c.x since. An event waits by the filter of its own
+// partition. The first one that runs out of attempts ends the wait of all.
+func TestWhichEventsWaitForANewerReplica(t *testing.T) {
+	t.Parallel()
+	partition := func(name string, subjects ...string) *jetstream.ConsumerInfo {
+		info := &jetstream.ConsumerInfo{Name: name, Config: jetstream.ConsumerConfig{FilterSubjects: subjects}}
+		info.Delivered.Stream = 10
+		return info
+	}
+	var u unhandled
+	u.observe(partition("0", "b.x"))
+	u.observe(partition("1", "a.x"))
+	u.observe(partition("0", "b.x", "d.x"))
+	u.observe(partition("1", "a.x", "b.x", "c.x"))
+	for i, c := range []struct {
+		subject           string
+		from              *jetstream.ConsumerInfo // nil: inbox_held
+		lastAttempt, want bool
+	}{
+		{"b.x", partition("0"), true, true},
+		{"b.x", partition("1"), false, false},
+		{"c.x", partition("0"), false, true},
+		{"c.x", nil, false, false},
+		{"d.x", partition("0"), false, false},
+		{"c.x", partition("1"), true, true},
+		{"c.x", nil, false, true},
+		{"d.x", partition("0"), false, true},
+	} {
+		if got := u.hopeless(&Message{Subject: c.subject, StreamSequence: 1}, c.from, c.lastAttempt); got != c.want {
+			t.Errorf("event %d, on %s, is hopeless: %t", i, c.subject, got)
 		}
 	}
 }

@@ -4,9 +4,12 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/relay/relay/outbox"
 )
 
 // A server that is no replica has nothing to wait for. The tests with a replica are in the folder test.
@@ -62,5 +65,29 @@ func TestWaitForAurora(t *testing.T) {
 	replace("pg_is_in_recovery", "boolean", `RETURN true`)
 	if err := WaitFor(t.Context(), pool, m); err == nil || !strings.Contains(err.Error(), "read from the writer") {
 		t.Errorf("on a reader: %v", err)
+	}
+}
+
+// A repaired event has an end of the WAL as its position. An idle replica never passes that, so a handler would stall.
+func TestWaitForAsksUntilAPositionThatAReplicaPasses(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ lsn, repaired, want string }{
+		{"0/2018", "", "0/2018"},
+		{"0/2100", "true", "0/20FF"},
+		{"0/2018", "true", "0/1FFF"},
+		{"0/2028", "true", "0/1FFF"},
+	} {
+		header := map[string][]string{outbox.HeaderRepaired: {c.repaired}}
+		msg := Message{Position: "slot@7 " + c.lsn + " 0", Header: header}
+		var asked []string
+		err := waitFor(t.Context(), msg, func(lsn string, to ...any) error {
+			asked = append(asked, lsn)
+			reflect.ValueOf(to[0]).Elem().SetString("7")
+			reflect.ValueOf(to[1]).Elem().SetBool(len(asked) == 2)
+			return nil
+		})
+		if err != nil || len(asked) != 2 || asked[1] != c.want {
+			t.Errorf("%+v: the replica is asked for %v: %v", c, asked, err)
+		}
 	}
 }
