@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/relay/relay/internal/sandbox"
@@ -56,4 +57,20 @@ func (b *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(
 func (b *logBuffer) wait(t *testing.T, text string) {
 	t.Helper()
 	sandbox.WaitFor(t, limit, "the log has "+text, func() (bool, error) { return strings.Contains(b.String(), text), nil })
+}
+
+// inspected opens db as a consumer does at its start.
+func inspected(t *testing.T, db DB) *Database {
+	t.Helper()
+	d, err := Open(t.Context(), db, 0, slog.New(slog.DiscardHandler))
+	must(t, err)
+	t.Cleanup(d.Close)
+	must(t, d.Inspect(t.Context(), func(pgx.Tx) error { return nil }))
+	return d
+}
+
+func batchOf(statement string) *pgx.Batch {
+	statements := &pgx.Batch{}
+	statements.Queue(statement)
+	return statements
 }
