@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -94,55 +95,76 @@ func TestManualsConstraintAdmitsOnlyASCII(t *testing.T) {
 	}
 }
 
-// The test plays a client that gets an event and never answers, and then the runbook's command of the NATS tool.
+// The test plays a client that gets events and never answers, and then the runbook's command of the NATS tool.
 func TestRunbookPassesAnUnreadableMessageOn(t *testing.T) {
 	t.Parallel()
 	t.Run("in a service that prunes", func(t *testing.T) {
 		t.Parallel()
-		followManual(t).passUnreadableMessageOn()
+		followManual(t).passUnreadableMessageOn(1)
 	})
-	t.Run("in a service without any row", func(t *testing.T) {
+	t.Run("in a service without any row, with two events pending", func(t *testing.T) {
 		t.Parallel()
 		r := followManual(t)
 		r.execInbox(`DELETE FROM inbox_horizons`)
-		r.passUnreadableMessageOn()
+		r.passUnreadableMessageOn(2)
 	})
 }
 
-func (r *reader) passUnreadableMessageOn() {
+func (r *reader) passUnreadableMessageOn(maxAckPending int) {
 	t := r.t
 	var settings jetstream.ConsumerConfig
 	check(t, json.Unmarshal([]byte(readRecipe(t, r.manual).settings), &settings))
+	settings.MaxAckPending = maxAckPending
 	consumer, err := r.JS.CreateConsumer(t.Context(), "OUTBOX", settings)
 	check(t, err)
 	r.Exec(insertEvent, "order.placed", "city-Zürich", nil, `{"id": "unreadable"}`)
 	r.orders = append(r.orders, "unreadable")
 	r.place()
-	patiently := jetstream.FetchMaxWait(sandbox.Stretch(harness.Limit))
-	unanswered, err := consumer.Next(patiently)
-	check(t, err)
-	check(t, r.expire(unanswered))
+	var unanswered []jetstream.Msg
+	for range maxAckPending {
+		unanswered = append(unanswered, r.next(consumer))
+	}
+	for _, m := range slices.Backward(unanswered) { // JetStream does not redeliver in the stream's order
+		check(t, r.expire(m))
+	}
 
-	command := readPage(t, "runbook.md").block(t, "nats consumer next")
-	names := regexp.MustCompile(`^nats consumer next (\w+) (\w+) --ack$`).FindStringSubmatch(command)
-	if names == nil {
-		t.Fatalf("the test cannot play %s", command)
+	runbook := readPage(t, "runbook.md")
+	noted := r.takePending(runbook.block(t, "nats consumer next"))
+	dryRun := runbook.block(t, "--pruned-before never --dry-run")
+	var listed struct{ Examples struct{ Lost []string } }
+	check(t, json.Unmarshal([]byte(r.succeeds(dryRun)), &listed))
+	slices.Sort(noted)
+	slices.Sort(listed.Examples.Lost)
+	if len(noted) != maxAckPending || !slices.Equal(listed.Examples.Lost, noted) {
+		t.Fatalf("the dry run lists %q, after %q were taken", listed.Examples.Lost, noted)
 	}
-	consumer, err = r.JS.Consumer(t.Context(), names[1], names[2])
-	check(t, err)
-	taken, err := consumer.Next(patiently)
-	check(t, err)
-	check(t, taken.DoubleAck(t.Context()))
-	if got := taken.Headers().Get(outbox.HeaderAggregateID); got != "city-Zürich" {
-		t.Fatalf("the command takes an event of %s", got)
-	}
-	dryRun := readPage(t, "runbook.md").block(t, "--pruned-before never --dry-run")
-	if counted := r.succeeds(dryRun); !strings.Contains(counted, "would handle 1 lost event") {
-		t.Fatalf("the dry run prints:\n%s", counted)
-	}
-	r.succeeds(strings.TrimSuffix(dryRun, " --dry-run"))
+	r.succeeds(strings.Replace(dryRun, " --dry-run", "", 1))
 
 	r.startReplica()
 	r.expectEffects()
 	r.expectVerdict(0, counts{"handled": 2})
+}
+
+// takePending plays the command until no ack is outstanding, and returns the events' ids.
+func (r *reader) takePending(command string) (ids []string) {
+	names := regexp.MustCompile(`^nats consumer next (\w+) (\w+) --ack$`).FindStringSubmatch(command)
+	if names == nil {
+		r.t.Fatalf("the test cannot play %s", command)
+	}
+	for {
+		consumer, err := r.JS.Consumer(r.t.Context(), names[1], names[2])
+		check(r.t, err)
+		if consumer.CachedInfo().NumAckPending == 0 {
+			return ids
+		}
+		taken := r.next(consumer)
+		check(r.t, taken.DoubleAck(r.t.Context()))
+		ids = append(ids, taken.Headers().Get(outbox.HeaderMsgID))
+	}
+}
+
+func (r *reader) next(consumer jetstream.Consumer) jetstream.Msg {
+	m, err := consumer.Next(jetstream.FetchMaxWait(sandbox.Stretch(harness.Limit)))
+	check(r.t, err)
+	return m
 }
