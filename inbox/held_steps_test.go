@@ -246,11 +246,18 @@ func TestServerOfHeldEventsEvictsAFrozenReplica(t *testing.T) {
 	for name, begin := range map[string]func(context.Context, *service){
 		"held event": func(ctx context.Context, s *service) {
 			r := s.newHeldServer()
-			page, _ := r.loadHeldPage(ctx, "", census{}, payloadBudget)
+			context.AfterFunc(ctx, func() { close(r.ending) })
+			page, err := r.loadHeldPage(ctx, "", census{}, payloadBudget)
+			if err != nil {
+				t.Error(err)
+				return
+			}
 			_ = r.process(ctx, page.events)
 		},
 		"retry": func(ctx context.Context, s *service) {
-			_ = s.newRetrier().handleDead(ctx, &delivery{Message: Message{ID: "e1"}})
+			r := s.newRetrier()
+			context.AfterFunc(ctx, func() { close(r.ending) })
+			_ = r.handleDead(ctx, &delivery{Message: Message{ID: "e1"}})
 		},
 	} {
 		m.startOver()
@@ -264,7 +271,7 @@ func TestServerOfHeldEventsEvictsAFrozenReplica(t *testing.T) {
 		}})
 		frozen.replica = 2
 		thaw := inBackground(t, func(ctx context.Context) { begin(ctx, frozen) })
-		<-inWork
+		sandbox.WaitFor(t, limit, "the handler runs", func() (bool, error) { return ended(inWork), nil })
 		m.exec(`INSERT INTO inbox_replicas VALUES ($1, 2, '', 0, now() - interval '1 hour') ON CONFLICT DO NOTHING`,
 			m.name)
 
@@ -274,6 +281,8 @@ func TestServerOfHeldEventsEvictsAFrozenReplica(t *testing.T) {
 			return log.count("ended the open transactions") > 0, nil
 		})
 		m.untilRows(HeldTable, 0)
+		// No late eviction may meet the next case.
+		m.exec(`DELETE FROM inbox_replicas WHERE consumer = $1 AND replica = 2 AND reads = ''`, m.name)
 		stop()
 		thaw()
 		m.expectEffects("e0")

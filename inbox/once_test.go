@@ -164,11 +164,14 @@ func TestOnceReturnsEachError(t *testing.T) {
 				t.Errorf("%s of %q returns %t and %v", name, id, first, err)
 			}
 		}
-		_ = pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
+		err := pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
 			first, err := Once(t.Context(), tx, "ship", id, func(context.Context, pgx.Tx) error { return wrong })
 			check("Once", first, err)
 			return wrong
 		})
+		if !errors.Is(err, wrong) {
+			t.Fatal(err)
+		}
 		tx, err := db.BeginTx(t.Context(), nil)
 		if err != nil {
 			t.Fatal(err)

@@ -93,6 +93,8 @@ func TestWhatFollowsARetry(t *testing.T) {
 		r.Handle = func(ctx context.Context, tx pgx.Tx, _ Message) error { return c.handle(ctx, tx, stop) }
 		if c.ending {
 			close(r.ending)
+		} else {
+			context.AfterFunc(ctx, func() { close(r.ending) })
 		}
 		goesOn := r.retryOne(ctx, request{ID: "a1", AggregateID: "a"})
 		stop()

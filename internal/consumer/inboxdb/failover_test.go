@@ -115,7 +115,7 @@ func TestInterruptedTransactionIsLost(t *testing.T) {
 	pool := openPool(t)
 	d := inspected(t, pool)
 	err := d.DoMarked(t.Context(), Mark{}, &pgx.Batch{}, func(tx pgx.Tx) error {
-		must(t, pool.Ping(t.Context())) // which leaves an idle connection
+		should(t, pool.Ping(t.Context())) // which leaves an idle connection
 		d.abandonOtherServers(time.Unix(1, 0))
 		if idle := pool.Stat().IdleConns(); idle > 0 {
 			t.Errorf("%d idle connections are left", idle)

@@ -25,6 +25,14 @@ func must(t *testing.T, err error) {
 	}
 }
 
+// should is must for a step inside a transaction. If the test ended there, its pool would wait for that connection.
+func should(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Error(err)
+	}
+}
+
 // openPool returns a pool on an empty database.
 func openPool(t *testing.T) *pgxpool.Pool {
 	t.Helper()

@@ -81,9 +81,9 @@ func TestEndsOfATransaction(t *testing.T) {
 			for _, savepoint := range []bool{false, true} {
 				err := transact(t.Context(), db, batchOf(c.opening), func(tx pgx.Tx) error {
 					_, err := tx.Exec(t.Context(), `INSERT INTO keys VALUES (1)`)
-					must(t, err)
+					should(t, err)
 					if savepoint {
-						must(t, pgx.BeginFunc(t.Context(), tx, func(pgx.Tx) error { return nil }))
+						should(t, pgx.BeginFunc(t.Context(), tx, func(pgx.Tx) error { return nil }))
 					}
 					_, _ = tx.Exec(t.Context(), c.work)
 					return c.result
@@ -134,16 +134,18 @@ func TestEndedTransactionRefusesEverything(t *testing.T) {
 		"Rollback":  func(tx pgx.Tx) error { return tx.Rollback(ctx) },
 	} {
 		for _, savepoint := range []bool{false, true} {
-			_ = transact(ctx, pool, batchOf(`SELECT`), func(tx pgx.Tx) error {
+			var used error
+			err := transact(ctx, pool, batchOf(`SELECT`), func(tx pgx.Tx) error {
 				if savepoint {
-					must(t, pgx.BeginFunc(ctx, tx, func(pgx.Tx) error { return nil }))
+					should(t, pgx.BeginFunc(ctx, tx, func(pgx.Tx) error { return nil }))
 				}
-				must(t, tx.Rollback(ctx))
-				if err := use(tx); !errors.Is(err, pgx.ErrTxClosed) {
-					t.Fatalf("%s, savepoint %t: %v", name, savepoint, err)
-				}
+				should(t, tx.Rollback(ctx))
+				used = use(tx)
 				return pgx.ErrTxClosed
 			})
+			if !errors.Is(used, pgx.ErrTxClosed) {
+				t.Errorf("%s, savepoint %t: %v, and the transaction returns %v", name, savepoint, used, err)
+			}
 		}
 	}
 }
