@@ -216,6 +216,7 @@ func TestNextRepairSendsTheRestOfTheRowsInDoubt(t *testing.T) {
 			}
 			s.await(`NOT EXISTS (SELECT FROM pg_replication_slots UNION ALL SELECT FROM pg_locks WHERE locktype = 'advisory')`)
 			s.limitMessages(-1)
+			s.awaitDuplicateWindow()
 			s.must(c.next(s)(sandbox.Patient(t)))
 			s.expectAfter(3, 3, 4)
 		})

@@ -59,9 +59,7 @@ func ownWrites() map[string]writingRepair {
 		},
 		"short path beside a slot that stays": {
 			prepare: func(s *scene) {
-				if sandbox.PG(s.t).Major() < 15 {
-					s.t.Skip("the statistics of PostgreSQL 14 do not show that a slot was recreated")
-				}
+				s.needSlotStatistics()
 				s.enlarge()
 				s.write(backdated, 3)
 				s.recreateSlot()
@@ -103,6 +101,7 @@ func ownWrites() map[string]writingRepair {
 		},
 		"manual beside a recreated slot": {
 			prepare: func(s *scene) {
+				s.needSlotStatistics()
 				s.Exec(`DELETE FROM outbox`)
 				s.write(recent, 3)
 				s.publishForeign()
@@ -125,6 +124,12 @@ func ownWrites() map[string]writingRepair {
 			before: []string{"ledger", "chunk"},
 			sends:  []int{3},
 		},
+	}
+}
+
+func (s *scene) needSlotStatistics() {
+	if sandbox.PG(s.t).Major() < 15 {
+		s.t.Skip("the statistics of PostgreSQL 14 do not show reliably that a slot was recreated")
 	}
 }
 

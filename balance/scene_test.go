@@ -29,7 +29,7 @@ type scene struct {
 // The created_at of an event inside the short path's lookback, and before it.
 const (
 	recent    = "now()"
-	backdated = "now() - interval '1 h'"
+	backdated = "now() - interval '3 h'"
 )
 
 // earlierEvent is in the outbox before the slot is created. No repair may send it unasked.

@@ -41,10 +41,10 @@ func TestRowThatFailsOneConditionStays(t *testing.T) {
 		created := time.Date(2020, 6, 1, 0, 0, 0, 0, time.UTC).UnixMicro()
 		note := ledger.Entry{Key: stream.KeyOf(eventID(acceptedByNeighbour)), Kind: ledger.Accepted, Committed: created}
 		receipt := ledger.Entry{
-			Key: stream.KeyOf(eventID(storedByNeighbour)), Kind: ledger.Receipt, Sequence: 1, Committed: created,
+			Key: stream.KeyOf(eventID(storedByNeighbour)), Kind: ledger.Receipt, Sequence: 2, Committed: created,
 			Content: ledger.ContentOf(s.Subject("a"), fmt.Append(nil, storedByNeighbour)),
 		}
-		var chunk ledger.Chunk
+		chunk := ledger.Chunk{Stream: ledger.IDOf(s.Stream().CachedInfo().Created)}
 		chunk.Add(note, created)
 		chunk.Add(receipt, created)
 		s.must(ledger.Ledger{Conn: s.Conn, Slot: "neighbour"}.Write(t.Context(), chunk))
@@ -195,7 +195,11 @@ func TestUnreadEvidenceKeepsARow(t *testing.T) {
 			s := newSceneWith(t, keepsNothing, ddl+indexes("outbox"), "outbox")
 			s.deliver(insert("outbox", 1, `'2019-06-01'`))
 			s.must(s.ledger().Write(t.Context(), make([]ledger.Chunk, 512)...)) // so many chunks fill a segment
-			s.must(s.ledger().Refresh(t.Context(), &ledger.View{}))
+			var view ledger.View
+			s.must(s.ledger().Refresh(t.Context(), &view))
+			if len(view.Index) != 1 {
+				t.Fatalf("the ledger has %d segments, want one with the first receipt", len(view.Index))
+			}
 			s.deliver(`DELETE FROM outbox; INSERT INTO outbox VALUES ('` + eventID(1) + `', 'a', '2', ` + old + `)`)
 			if stored := s.Stream().CachedInfo().State.LastSeq; stored != 1 {
 				t.Fatalf("the stream has stored %d events, want only the first", stored)

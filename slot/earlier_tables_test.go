@@ -144,8 +144,9 @@ func TestJoiningTableIsRecordedBeforeItIsPublished(t *testing.T) {
 	b.exec(`CREATE TABLE second (LIKE outbox)`)
 	both := b.withTables("outbox", "second")
 	b.failWrites()
-	if _, err := Create(b.ctx(), b.cc, both.cfg, CreateOptions{}); err == nil {
-		t.Error("the failed write is no error")
+	const cancelled = "57014"
+	if _, err := Create(b.ctx(), b.cc, both.cfg, CreateOptions{}); sqlState(err) != cancelled {
+		t.Errorf("after the failed write, Create returns %v", err)
 	}
 	if n := b.count(`SELECT count(*) FROM pg_publication_tables WHERE tablename = 'second'`); n != 0 {
 		t.Error("the table is published, and the record lacks it")

@@ -3,6 +3,7 @@ package slot
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/relay/relay/internal/sandbox"
@@ -148,7 +149,7 @@ func TestCancelledCreationSparesAnotherSession(t *testing.T) {
 		return b.count(inspecting, b.cfg.Slot) > 0, nil
 	})
 	b.exec(`SELECT pg_drop_replication_slot('` + b.cfg.Slot + `')`)
-	if err := <-done; !errors.Is(err, stop) {
+	if err := <-done; !errors.Is(err, stop) || strings.Contains(err.Error(), "left behind") {
 		t.Errorf("error = %v", err)
 	}
 }

@@ -226,7 +226,8 @@ func TestUnreadCopyOfTheRecordIsAnError(t *testing.T) {
 	_, errInspect := Inspect(b.ctx(), reader, b.cfg)
 	_, errRead := ReadMark(b.ctx(), reader, b.cfg)
 	b.exec(`ROLLBACK`)
-	if errInspect == nil || errRead == nil {
+	const lockTimeout = "55P03"
+	if sqlState(errInspect) != lockTimeout || sqlState(errRead) != lockTimeout {
 		t.Errorf("Inspect returned %v, and ReadMark %v", errInspect, errRead)
 	}
 }

@@ -29,6 +29,9 @@ func TestPassOverSomeRowsLetsNoReceiptExpire(t *testing.T) {
 	s.run(auditOften, slowSweep)
 	s.await(`coalesce((` + position + ` -> 'sweep' ->> 'rows')::int > 0, false)`)
 	s.auditNewRow("outbox")
+	if n := s.text(`SELECT count(*) FROM relay_state.ledger WHERE id < 0`); n == "0" {
+		t.Fatal("the ledger has no segment")
+	}
 	const unseen = `SELECT count(*) FROM relay_state.ledger WHERE id < 0 AND position('unseen' IN entries) > 0`
 	if n := s.text(unseen); n != "0" {
 		t.Errorf("%s segments count as unneeded", n)

@@ -26,7 +26,7 @@ func guards() []guard {
 		},
 		{
 			"deletion", "partition-not-locked",
-			"retention", "^TestRowThatCommitsDuringTheDropStays$/beside", "table y2020 is gone",
+			"retention", "^TestRowThatCommitsDuringTheDropStays$/in_a_leftover", "table y2020 is gone",
 		},
 		{
 			"limit", "uncounted-events-ignored",

@@ -2,6 +2,7 @@ package audit
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -46,7 +47,7 @@ func newLedgerScene(t *testing.T) *ledgerScene {
 	s.nc, err = nats.Connect(sandbox.JetStream(t).URL(), nats.Timeout(sandbox.Patience))
 	s.must(err)
 	t.Cleanup(s.nc.Close)
-	s.js, err = jetstream.New(s.nc)
+	s.js, err = jetstream.New(s.nc, jetstream.WithDefaultTimeout(sandbox.Patience))
 	s.must(err)
 
 	name := sandbox.Name(t)
@@ -98,7 +99,9 @@ func (s *ledgerScene) reset() {
 		DROP TABLE IF EXISTS leftover;
 		ALTER TABLE relay_state.ledger DROP CONSTRAINT IF EXISTS refusal;
 		ALTER TABLE relay_state.slots DROP CONSTRAINT IF EXISTS refusal`)
-	_ = s.js.DeleteStream(s.ctx, s.Stream) // the first case finds none
+	if err := s.js.DeleteStream(s.ctx, s.Stream); !errors.Is(err, jetstream.ErrStreamNotFound) { // as in the first case
+		s.must(err)
+	}
 	_, err := s.js.CreateStream(s.ctx, jetstream.StreamConfig{
 		Name: s.Stream, Subjects: []string{s.Stream}, Retention: jetstream.WorkQueuePolicy,
 		Storage: jetstream.MemoryStorage,

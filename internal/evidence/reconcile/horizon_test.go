@@ -224,7 +224,7 @@ func TestEachTableCanForbidTheShortPath(t *testing.T) {
 	} {
 		t.Run(story, func(t *testing.T) {
 			t.Parallel()
-			sandbox.LongExcept(t, "nothing is in the way", "last has a new partition")
+			sandbox.LongExcept(t, "nothing is in the way", "last has a new partition", "the point was withdrawn")
 			d := newDatabase(t)
 			d.exec(`INSERT INTO first (topic) VALUES ('a'); INSERT INTO last (topic) VALUES ('a')`)
 			d.must(SaveHorizon(t.Context(), d.conn, d.cfg.Slot, d.horizon()))
