@@ -14,9 +14,11 @@ import (
 
 // whileItWaitsForTheRecord plays another writer of the record. It holds the record's lock, starts write, and calls
 // meanwhile once write waits for that lock. It returns the error of write, which must not use b.conn.
+//
+// It holds the lock in shared mode, so write waits only if it asks for the exclusive one.
 func (b *slotDatabase) whileItWaitsForTheRecord(write func() error, meanwhile func()) error {
 	b.Helper()
-	b.exec(fmt.Sprintf(`SELECT pg_advisory_lock(%d)`, recordLock))
+	b.exec(fmt.Sprintf(`SELECT pg_advisory_lock_shared(%d)`, recordLock))
 	done := make(chan error, 1)
 	go func() { done <- write() }()
 	sandbox.WaitFor(b, testLimit, "a wait for the lock of the record", func() (bool, error) {

@@ -224,3 +224,38 @@ func TestReplaceNeedsRoomForBothSlots(t *testing.T) {
 		}
 	}
 }
+
+// The name is free when the repair begins. The slot that takes it meanwhile is not the old one, and must stay.
+func TestReplaceSparesASlotThatHasTakenItsName(t *testing.T) {
+	t.Parallel()
+	b := slotDatabaseWithRecord(t)
+	name := quote.SQL(b.cfg.Slot)
+	dropSlot := `SELECT pg_drop_replication_slot(` + name + `)`
+	b.awaitNoWalsender()
+	b.exec(dropSlot)
+	_, err := b.replace(func(Before) (Filled, error) {
+		b.exec(`SELECT pg_create_physical_replication_slot(` + name + `)`)
+		return Filled{}, nil
+	})
+	const standbys = `SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1 AND slot_type = 'physical'`
+	if err == nil || b.count(standbys, b.cfg.Slot) != 1 {
+		t.Errorf("a standby's slot is gone, or the repair has not failed: %v", err)
+	}
+	b.exec(dropSlot)
+}
+
+// Another client has created the slot just before this call has made the publication, so the slot may not be able to
+// deliver its first events.
+func TestOvertakenCreationRefusesASlotOlderThanItsPublication(t *testing.T) {
+	t.Parallel()
+	b := newSlotDatabase(t)
+	c, ctx, done, err := startCreation(b.ctx(), b.cc, b.cfg, CreateOptions{})
+	b.must(err)
+	defer done()
+	b.exec(`SELECT pg_create_logical_replication_slot(` + quote.SQL(b.cfg.Slot) + `, 'pgoutput')`)
+	made, err := c.createPublication(ctx)
+	b.must(err)
+	if created, err := c.overtaken(ctx, made); err == nil {
+		t.Errorf("the slot counts as fit: %+v", created)
+	}
+}
