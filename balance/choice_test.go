@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/internal/sandbox"
@@ -19,12 +20,14 @@ func TestRepairSendsOnlyWhatWasAskedFor(t *testing.T) {
 	for _, step := range []struct {
 		story, where, only string
 		dryRun, declined   bool
+		since              time.Time
 		sends              []int
 	}{
 		{story: "a dry run", where: "true", dryRun: true},
 		{story: "the operator declines", where: "true", declined: true},
 		{story: "only binds each part of where", where: "true OR false", only: "false"},
 		{story: "only excludes missing events", only: is(missingEvent), sends: []int{missingEvent}},
+		{story: "since excludes older rows", since: time.Now().Add(-30 * time.Minute), only: is(oldMissingEvent)},
 		{story: "where excludes nothing", where: "false", sends: []int{removedEvent, parkedEvent, oldMissingEvent}},
 		{story: "where adds the earlier event", where: "true", sends: []int{earlierEvent}},
 		{story: "nothing is left", where: "true"},
@@ -37,6 +40,7 @@ func TestRepairSendsOnlyWhatWasAskedFor(t *testing.T) {
 		r := s.repair()
 		r.Where = step.where
 		r.Only = step.only
+		r.Since = step.since
 		r.DryRun = step.dryRun
 		r.Agree = func(balance.Plan) (bool, error) { return !step.declined, nil }
 		_, _, err := r.Run(sandbox.Patient(t))

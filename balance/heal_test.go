@@ -88,12 +88,14 @@ func TestHealLeavesRowsToTheSweepOnlyBehindAPoint(t *testing.T) {
 	}
 }
 
+// openJournal leaves what an interrupted examination of the slot does.
+const openJournal = `INSERT INTO relay_state.slots VALUES ($1, 'heal', 1, '{"open": true}', pg_current_xact_id())`
+
 // The cases share a server, and begin when the events 1 and 2 are audited.
 func TestHealExaminesASlotThatExists(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	pg := ownPostgres(t)
-	const openJournal = `INSERT INTO relay_state.slots VALUES ($1, 'heal', 1, '{"open": true}', pg_current_xact_id())`
 	for story, play := range map[string]func(*scene){
 		"an examination was interrupted": func(s *scene) {
 			s.write(recent, 3)

@@ -1,8 +1,11 @@
 package balance
 
 import (
+	"reflect"
 	"testing"
 
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/verdict"
 	"github.com/relay/relay/stream"
 )
 
@@ -21,6 +24,8 @@ func TestReissuableIDs(t *testing.T) {
 		"a row shows that it is past":    {serial{}, seen, unsentIDs{highest: 41}, nil},
 		"sessions cache ids":             {serial{last: 99, cached: true}, seen, unsentIDs{highest: 70}, &idRange{0, 40}},
 		"it has issued some again":       {serial{last: 99}, seen, unsentIDs{reused: []string{"7", "35", "33"}}, &idRange{33, 40}},
+		"it has issued the first again":  {serial{last: 99}, seen, unsentIDs{reused: []string{"31"}}, &idRange{31, 40}},
+		"it has issued the last again":   {serial{last: 99}, seen, unsentIDs{reused: []string{"40"}}, &idRange{40, 40}},
 		"their messages are gone":        {serial{last: 60}, unseen, unsentIDs{}, &idRange{61, 1161}},
 		"and it has run past them":       {serial{last: 9000}, unseen, unsentIDs{afterFork: 61}, &idRange{61, 1161}},
 		"and it was advanced in time":    {serial{last: 9000}, unseen, unsentIDs{afterFork: 8000}, nil},
@@ -31,5 +36,24 @@ func TestReissuableIDs(t *testing.T) {
 		if got, possible := reissuable(c.serial, c.lost, c.rows); possible != (c.want != nil) || possible && got != *c.want {
 			t.Errorf("%s: %v, %t, want %v", name, got, possible, c.want)
 		}
+	}
+}
+
+// The operator's statement inserts the rows with a reused id again. It must not take a delivered row with that id.
+func TestIDsOfUnsentRows(t *testing.T) {
+	t.Parallel()
+	var got unsentIDs
+	got.add(reconcile.Verdict{Kind: verdict.Missing}, "3", true)
+	got.add(reconcile.Verdict{Kind: verdict.Reused}, "9", true)
+	got.add(reconcile.Verdict{Kind: verdict.Reused, Shared: true}, "8", true)
+	var afterFork verdict.Rule
+	for !afterFork.AfterFork() {
+		afterFork++
+	}
+	for _, id := range []string{"6", "5", "no number", "7"} {
+		got.add(reconcile.Verdict{Kind: verdict.Missing, Rule: afterFork}, id, true)
+	}
+	if want := (unsentIDs{reused: []string{"9"}, highest: 9, afterFork: 5}); !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
