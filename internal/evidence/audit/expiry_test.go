@@ -8,6 +8,7 @@ import (
 	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/slot"
 )
 
@@ -166,6 +167,7 @@ func TestOnlyASweepOfAllRowsCountsAgainstASegment(t *testing.T) {
 	t.Parallel()
 	s := newLedgerScene(t)
 	both := s.Slot.Tables
+	var swept *sweep
 	for name, c := range map[string]struct {
 		before, after func() // the check
 		selected      func() reconcile.Selection
@@ -180,6 +182,9 @@ func TestOnlyASweepOfAllRowsCountsAgainstASegment(t *testing.T) {
 			before: func() { s.exec(leftover) }, after: func() { s.exec(`DROP TABLE leftover`) }, unseen: 1,
 		},
 		"a table is not listed": {after: func() { s.Slot.Tables = both[:1] }, unseen: 1},
+		"an older transaction runs": {
+			after: func() { swept.start.Xmin = swept.start.view.Index[1].SealedBy }, unseen: 1,
+		},
 	} {
 		s.Slot.Tables = both
 		s.reset()
@@ -189,7 +194,7 @@ func TestOnlyASweepOfAllRowsCountsAgainstASegment(t *testing.T) {
 		if c.before != nil {
 			c.before()
 		}
-		swept := s.beginSweep(s.look())
+		swept = s.beginSweep(s.look())
 		if c.after != nil {
 			c.after()
 		}
@@ -223,5 +228,51 @@ func TestCheckNoticesRowsOutOfSight(t *testing.T) {
 	s.Slot.Tables = s.Slot.Tables[:1]
 	if now := s.look(); !now.partial || !now.unlisted {
 		t.Error("the check has overlooked a table that is not listed")
+	}
+}
+
+// The segment behind the last one that a turn deletes is still needed, and the one after it is not.
+func TestExpiryGoesOnBehindItsLimit(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const needed, unneeded, newest = mostExpired + 1, mostExpired + 2, mostExpired + 3
+	s := newLedgerScene(t)
+	s.reset()
+	s.exec(`SET synchronous_commit = off; DELETE FROM relay_state.ledger`)
+	var all [][]int64
+	for n := int64(1); n <= newest; n++ {
+		all = append(all, []int64{n})
+	}
+	s.addSegments(all...)
+	s.insert("last", needed)
+	for turn, stays := range []bool{true, false} {
+		s.must(s.expire(s.ctx, s.conn, s.look()))
+		if s.hasEntry(mostExpired) || !s.hasEntry(needed) || s.hasEntry(unneeded) != stays || !s.hasEntry(newest) {
+			t.Errorf("turn %d leaves the segments %+v", turn, s.look().view.Index)
+		}
+	}
+}
+
+// The receipts up to sequence 3 have expired. A hole among them would make the events of a lost slot unknown.
+func TestHoleAmongExpiredReceiptsCallsForASnapshot(t *testing.T) {
+	t.Parallel()
+	s := newLedgerScene(t)
+	for _, lacking := range []int64{1, 2, 3, 4} {
+		s.reset()
+		now := s.look()
+		now.header.ForgottenThrough = 3
+		for n := int64(1); n <= 5; n++ {
+			of := ledger.IDOf(now.stream.Observed.Created)
+			if n == lacking {
+				of++
+			}
+			s.addReceipts(of, n)
+		}
+		for range 2 { // the check is not done until a snapshot has closed the hole
+			s.must(s.checkAccounted(s.ctx, s.conn, now))
+			if hole := lacking <= 3; s.snapshotDue != hole || s.position.AccountedChecked == hole {
+				t.Errorf("without sequence %d a snapshot is due: %t, at %+v", lacking, s.snapshotDue, s.position)
+			}
+		}
 	}
 }
