@@ -7,6 +7,10 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/slot"
 )
 
 func TestComparisonNeverConnectsToTheDefaultDatabase(t *testing.T) {
@@ -36,5 +40,29 @@ func TestComparisonNeverConnectsToTheDefaultDatabase(t *testing.T) {
 				t.Errorf("DatabaseFor: got %v, want %v", err, errNoAddress)
 			}
 		})
+	}
+}
+
+// A stream of the same name in another domain would be the wrong evidence.
+func TestComparisonGetsTheNamesOfThePass(t *testing.T) {
+	p := pruner{Config: Config{Slot: slot.Config{Slot: "slot"}, Stream: "stream", JSDomain: "domain"}}
+	if got := p.names(); got.Slot.Slot != "slot" || got.Stream != "stream" || got.NATS.JSDomain != "domain" {
+		t.Errorf("the comparison gets %+v", got)
+	}
+}
+
+// The first verdict on an id decides for all its rows (I10).
+func TestWeakestVerdictOnAnIDComesFirst(t *testing.T) {
+	ofNextID := reconcile.Verdict{Kind: verdict.Missing}
+	ofNextID.Key[len(ofNextID.Key)-1] = 1
+	ordered := []reconcile.Verdict{
+		{Kind: verdict.Pending}, {Kind: verdict.Presumed, Unproved: true}, {Kind: verdict.Stored}, ofNextID,
+	}
+	for i, first := range ordered {
+		for _, later := range ordered[i+1:] {
+			if byIDWeakestFirst(first, later) >= 0 || byIDWeakestFirst(later, first) <= 0 {
+				t.Errorf("%+v does not precede %+v", first, later)
+			}
+		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/retention"
+	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 	"github.com/relay/relay/test/harness"
 )
@@ -212,4 +213,48 @@ func TestUnreadEvidenceKeepsARow(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The slot has passed the row without a receipt, and the stream has removed a message. So only the slot's position can
+// vouch for the row, and it does not count if the caller knows of a gap.
+func TestUnrecordedGapKeepsARow(t *testing.T) {
+	t.Parallel()
+	keepsOne := func(c *jetstream.StreamConfig) {
+		c.MaxMsgs = 1
+		c.Discard = jetstream.DiscardOld
+	}
+	s := newSceneWith(t, keepsOne, `CREATE TABLE outbox`+columns, "outbox")
+	// The command has begun a ledger, so the library makes the slot anew without one.
+	s.MustDo("slot", "drop", "--force", "--drop-publication")
+	s.Exec(`DROP SCHEMA relay_state CASCADE`)
+	_, err := slot.Create(s.Context(), s.Conn.Config(), s.config.Slot, slot.CreateOptions{})
+	s.must(err)
+	s.Exec(insert("outbox", 1, "now()"))
+	// A slot that moves without having decoded anything would look recreated.
+	sandbox.WaitFor(t, harness.Limit, "the slot is free, and is read", func() (bool, error) {
+		_, err := s.Conn.Exec(t.Context(), `SELECT FROM pg_logical_slot_get_binary_changes($1, NULL, NULL,
+			'proto_version', '1', 'publication_names', $2)`, s.Slot, s.Publication)
+		return err == nil, err
+	})
+	for range 2 {
+		_, err := s.JS.Publish(t.Context(), s.Subject("a"), nil)
+		s.must(err)
+	}
+	s.config.OlderThan = 0
+	prune := func(gap string) retention.Result {
+		s.config.Gap = gap
+		// The slot confirms the WAL just before the pass asks for its position, so the row is not pending.
+		s.before("coalesce(catalog_xmin, '0')", func() {
+			s.Exec(`SELECT pg_logical_emit_message(true, '', '')`) // its commit flushes the WAL
+			s.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_flush_lsn())`, s.Slot)
+		})
+		return s.prune()
+	}
+	prune("a reason")
+	s.expectRows("outbox", 1)
+
+	if result := prune(""); result.Rule != retention.RuleSlot {
+		t.Errorf("without the gap the pass has ended with %+v", result)
+	}
+	s.expectRows("outbox")
 }
