@@ -108,6 +108,21 @@ func TestWhatFollowsARetry(t *testing.T) {
 	}
 }
 
+// The database stays up, and one connection breaks before the handler is called. The event has not been retried.
+func TestRequestOutlastsAConnectionThatBreaksBeforeTheHandler(t *testing.T) {
+	t.Parallel()
+	m := openConsumerWorld(t)
+	m.askRetries("a1")
+	m.exec(`CREATE FUNCTION hang_up() RETURNS trigger LANGUAGE plpgsql AS
+		'BEGIN PERFORM pg_terminate_backend(pg_backend_pid()); RETURN NULL; END';
+		CREATE TRIGGER hang_up AFTER INSERT ON processed_events EXECUTE FUNCTION hang_up()`)
+	goesOn := m.retrier(Config{}).retryOne(t.Context(), request{ID: "a1", AggregateID: "a"})
+	if goesOn {
+		t.Error("the retrier goes on with the next request")
+	}
+	m.expectRows("inbox_dead WHERE attempts < 0", 1)
+}
+
 // The second request of an aggregate does not overtake the first one, whose retry finds no connection.
 func TestInterruptedRetryEndsItsPage(t *testing.T) {
 	t.Parallel()

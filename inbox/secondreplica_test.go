@@ -282,13 +282,14 @@ func TestLockedNoteStallsNoRetry(t *testing.T) {
 	m.expectRows(DeadTable, 3)
 }
 
-// A replica that leaves deletes its own heartbeat and those that are long over, and no other.
+// A replica that leaves deletes its own heartbeat and those that are long over, and no other. That of a replica
+// which froze an hour ago is still needed to end its transactions.
 func TestLeaveKeepsTheHeartbeatsOfOthers(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
 	r := m.heldServer(Config{})
-	m.exec(`INSERT INTO inbox_replicas VALUES ($1, $2, '', 0, now()), ($1, 2, '', 0, now()), ($1, 3, '', 0, now() - interval '2 days')`,
-		m.name, r.replica)
+	m.exec(`INSERT INTO inbox_replicas VALUES ($1, $2, '', 0, now()), ($1, 2, '', 0, now() - interval '1 hour'),
+		($1, 3, '', 0, now() - interval '2 days')`, m.name, r.replica)
 	sandbox.WaitFor(t, limit, "the replica has left", func() (bool, error) {
 		r.leave(t.Context()) // it gives up after a second
 		var stays bool

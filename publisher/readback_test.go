@@ -72,10 +72,12 @@ func TestForeignMessageInsideABatch(t *testing.T) {
 		reused    bool // the event has the id of an earlier one, and the foreign message has none
 		same      bool // the foreign message has the event's content
 		contended bool
+		deferring bool // only a read-back without an answer may be deferred, and not one that refutes
 	}{
 		"first":                      {size: 6, at: 1},
 		"in the middle":              {size: 6, at: 3},
 		"last":                       {size: 6, at: 5},
+		"with deferred read-backs":   {size: 6, at: 3, deferring: true},
 		"at a reused id":             {size: 6, at: 3, reused: true},
 		"with the event's content":   {size: 6, at: 3, same: true},
 		"first, in a backlog":        {size: backlog, at: 1},
@@ -85,6 +87,7 @@ func TestForeignMessageInsideABatch(t *testing.T) {
 			t.Parallel()
 			d := newDriver(t, func(s *jetstream.StreamConfig) { longWindow(s); s.AllowBatchPublish = true })
 			proxy := d.viaProxy()
+			d.p.cfg.DeferReadBacks = c.deferring
 			before := d.warm()
 			if c.contended {
 				d.p.scope.contended = contendedFor
