@@ -180,3 +180,18 @@ func TestEverySenderTakesTheRepairsLock(t *testing.T) {
 	}
 	s.expectAfter(0)
 }
+
+// Updates have hidden the order of the commits, so only the numbers order the events of an aggregate, whatever their
+// subjects.
+func TestRepairOrdersAnAggregateAcrossItsSubjects(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, harness.Config{DDL: []string{
+		indexedOutbox, `ALTER TABLE outbox ADD aggregate_id text, ADD sequence bigint`,
+	}})
+	s.write(recent, 3, 2, 1)
+	s.Exec(`UPDATE outbox SET aggregate_id = 'order', sequence = payload::int, topic = 'step' || payload::text
+		WHERE payload::int <= 3`)
+	s.skip()
+	s.must(s.runRepair())
+	s.expectAfter(0, 1, 2, 3)
+}
