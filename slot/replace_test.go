@@ -255,7 +255,7 @@ func TestOvertakenCreationRefusesASlotOlderThanItsPublication(t *testing.T) {
 	b.exec(`SELECT pg_create_logical_replication_slot(` + quote.SQL(b.cfg.Slot) + `, 'pgoutput')`)
 	made, err := c.createPublication(ctx)
 	b.must(err)
-	if created, err := c.overtaken(ctx, made); err == nil {
-		t.Errorf("the slot counts as fit: %+v", created)
+	if created, err := c.overtaken(ctx, made); err == nil || !strings.Contains(err.Error(), "at the same moment") {
+		t.Errorf("got %+v and %v, want a refusal of the slot", created, err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/nats-io/nats.go/jetstream"
@@ -115,6 +116,7 @@ func (r *reader) passUnreadableMessageOn(maxAckPending int) {
 	var settings jetstream.ConsumerConfig
 	check(t, json.Unmarshal([]byte(readRecipe(t, r.manual).settings), &settings))
 	settings.MaxAckPending = maxAckPending
+	settings.AckWait = time.Hour // the test ends that wait itself
 	consumer, err := r.JS.CreateConsumer(t.Context(), "OUTBOX", settings)
 	check(t, err)
 	r.Exec(insertEvent, "order.placed", "city-Zürich", nil, `{"id": "unreadable"}`)

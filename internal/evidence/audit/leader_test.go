@@ -64,8 +64,10 @@ func newLeaderScene(t *testing.T) *ledgerScene {
 func (s *ledgerScene) newPump() *pump.Pump {
 	cfg := pump.Config{
 		Slot: s.Slot, Publisher: publisher.Config{Conn: s.NATS, Stream: s.Stream, Template: s.Subject},
-		DrainTimeout: time.Millisecond, // the pending events can never be stored
+		DrainTimeout:   time.Millisecond, // the pending events can never be stored
+		SessionTimeout: sandbox.Patience,
 	}
+	cfg.Publisher.AckTimeout = sandbox.Patience
 	return pump.New(cfg, func() (*pgx.ConnConfig, error) { return s.Database.Copy(), nil }, s.Log)
 }
 
