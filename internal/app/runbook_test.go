@@ -103,7 +103,8 @@ func program(t *testing.T) map[string]*ast.File {
 		}
 		for _, file := range all {
 			folder := filepath.Base(filepath.Dir(file))
-			if strings.HasSuffix(file, "_test.go") || slices.Contains([]string{"demo", "inbox", "sandbox", "test"}, folder) {
+			ofAnotherProgram := slices.Contains([]string{"demo", "inbox", "inboxdb", "sandbox", "test"}, folder)
+			if strings.HasSuffix(file, "_test.go") || ofAnotherProgram {
 				continue
 			}
 			if files[file], err = parser.ParseFile(token.NewFileSet(), file, nil, 0); err != nil {
