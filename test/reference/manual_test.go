@@ -54,6 +54,7 @@ func TestReadmeRepeatsMeasuredFigures(t *testing.T) {
 		after("| WAL per event", 2):         after("| Debezium, defaults", 1),
 		after("| PostgreSQL's CPU time", 0): after(relay, 2),
 		after("| PostgreSQL's CPU time", 1): after(poller, 2),
+		after("| PostgreSQL's CPU time", 2): after("| Debezium, defaults", 2),
 		after("| WAL per event", 0):         after(relay, 0),
 		after("| WAL per event", 1):         after(poller, 0),
 		after("| speed of publishing", 0):   after("| relay, loopback", 0),
