@@ -262,7 +262,7 @@ func (c Consumer) explainStandstill(name string) (why, fix string) {
 		return why, logFix + "\nif one event keeps failing, Hold in inbox.Config lets the other aggregates pass"
 	case !c.Asked:
 		return "no process asks for them", "start its service, or if that runs, see its log: some clients stop reading " +
-			"at a header that is not ASCII\ndelete the consumer only if nobody needs it any more"
+			"at a header that is not ASCII; delete the consumer only if nobody needs it any more"
 	}
 	why = "its processes ask for messages and ack none"
 	if c.oldestAggregate != "" {
