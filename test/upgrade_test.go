@@ -55,7 +55,7 @@ func TestUpgrade(t *testing.T) {
 				})
 			}
 			// Those count a sweep's rows, and mark the partitions of a job.
-			if slices.Contains([]string{"ab73fee", "e42558d", "973987c", "4954b2c"}, release) {
+			if slices.Contains([]string{"ab73fee", "e42558d", "973987c", "4954b2c", "3caa683"}, release) {
 				t.Run("sweep", func(t *testing.T) {
 					t.Parallel()
 					fullIfRepeated(t, release)
@@ -68,7 +68,7 @@ func TestUpgrade(t *testing.T) {
 				})
 			}
 			// Their manual repair notes its rows in doubt.
-			if slices.Contains([]string{"e42558d", "973987c", "4954b2c"}, release) {
+			if slices.Contains([]string{"e42558d", "973987c", "4954b2c", "3caa683"}, release) {
 				t.Run("repair", func(t *testing.T) {
 					t.Parallel()
 					fullIfRepeated(t, release)
@@ -85,11 +85,11 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// fullIfRepeated leaves a case of 0.8.0 or 0.9.0 to the full run, because a later release has the same case in every
+// fullIfRepeated leaves a case of 0.8.0 to 0.10.0 to the full run, because a later release has the same case in every
 // long run.
 func fullIfRepeated(t *testing.T, release string) {
 	t.Helper()
-	if release == "e42558d" || release == "973987c" {
+	if slices.Contains([]string{"e42558d", "973987c", "4954b2c"}, release) {
 		sandbox.Full(t)
 	}
 }

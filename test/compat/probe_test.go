@@ -102,6 +102,7 @@ func (p *prober) leading() {
 
 	p.do("", "status", "--json", "--relay="+url, "--max-lag-seconds=120")
 	p.do("", "doctor", "--json")
+	p.do("against the checklist", "doctor", "--json", "--production")
 	p.do("", "slot list", "--json")
 	p.do("", "stream accept", "--json")
 	p.do("that does not fit", "stream create", "--json", "--duplicate-window=1h")
