@@ -84,19 +84,34 @@ func TestLinksInTheSourceResolve(t *testing.T) {
 // The manual backs its claims with the names of tests.
 func TestManualNamesRealTests(t *testing.T) {
 	t.Parallel()
+	tests := declaredTests(t, func(string) bool { return true })
+	for _, page := range sources(t, func(name string) bool { return path.Ext(name) == ".md" }) {
+		for _, name := range namedTests(read(t, page)) {
+			if !tests[name] {
+				t.Errorf("%s names %s, which does not exist", page, name)
+			}
+		}
+	}
+}
+
+// declaredTests returns the names of the tests in the folders that match.
+func declaredTests(t *testing.T, match func(folder string) bool) map[string]bool {
+	t.Helper()
 	tests := map[string]bool{}
 	declaration := regexp.MustCompile(`(?m)^func (Test\w+)\(`)
-	for _, file := range sources(t, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
+	wanted := func(name string) bool { return strings.HasSuffix(name, "_test.go") && match(path.Dir(name)) }
+	for _, file := range sources(t, wanted) {
 		for _, m := range declaration.FindAllStringSubmatch(read(t, file), -1) {
 			tests[m[1]] = true
 		}
 	}
-	mention := regexp.MustCompile("`(Test[A-Z]\\w+)`")
-	for _, page := range sources(t, func(name string) bool { return path.Ext(name) == ".md" }) {
-		for _, m := range mention.FindAllStringSubmatch(read(t, page), -1) {
-			if !tests[m[1]] {
-				t.Errorf("%s names %s, which does not exist", page, m[1])
-			}
-		}
+	return tests
+}
+
+// namedTests returns the tests that a page names.
+func namedTests(page string) (names []string) {
+	for _, m := range regexp.MustCompile("`(Test[A-Z]\\w+)`").FindAllStringSubmatch(page, -1) {
+		names = append(names, m[1])
 	}
+	return names
 }
