@@ -13,7 +13,7 @@ import (
 // The manual has rules for a team to adapt. Each is quiet while its series exists, and fires once that is gone.
 func TestRulesToAdapt(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../docs/operating-consumers.md")
+	page, err := os.ReadFile("../docs/reference/alerts.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -69,7 +69,7 @@ func TestInboxQueryUnderTheExporter(t *testing.T) {
 	}
 	database, conn := inboxDatabase(t)
 	mustExec(t, conn, inboxRows)
-	steps := section(t, manualPage(t, "operating-consumers.md"), "Metrics and alerts")
+	steps := section(t, manualPage(t, "reference/alerts.md"), "postgres_exporter")
 	role := sandbox.Name(t) // roles belong to the server, which other tests share
 	admin, owner := role+"_admin", role+"_owner"
 	mustExec(t, conn, `CREATE ROLE `+admin+` CREATEROLE; CREATE ROLE `+owner)

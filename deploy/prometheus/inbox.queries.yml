@@ -1,6 +1,6 @@
 # The gauges of inbox.rules.yml, read from a consumer's database, and so also while its service is stopped. The file has the
 # format of postgres_exporter's --extend.query-path. With another exporter, name each gauge inbox_ and its column.
-# docs/operating-consumers.md has the role, which cannot read payloads.
+# docs/reference/alerts.md has the role, which cannot read payloads.
 inbox:
   query: |
     SELECT consumer,
