@@ -20,7 +20,11 @@ func (s *several) emptyOverview() {
 	s.t.Helper()
 	s.stop(runOverview)
 	s.open(severalPage, "Rebuild a read model")
-	s.pasteWithNATS(s.block("sh"))
+	block := s.block("sh")
+	if strings.LastIndex(block, "consumer rm") > strings.Index(block, "DELETE FROM") {
+		s.t.Error("the records are deleted before the acks, so their events count as lost meanwhile")
+	}
+	s.pasteWithNATS(block)
 }
 
 // pasteWithNATS pastes a block that removes JetStream consumers. The tests have no nats command, so the shell only

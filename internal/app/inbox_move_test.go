@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/inbox"
@@ -29,6 +30,7 @@ const (
 	moveCheck
 	moveCopy
 	moveTakeOver
+	moveLook
 	moveBlocks
 )
 
@@ -37,6 +39,7 @@ type move struct {
 	*billing
 	blocks      []string
 	consumerURL string // for a role with the checklist's privileges
+	refundsURL  string // the new service's
 	policy      jetstream.DeliverPolicy
 }
 
@@ -58,15 +61,22 @@ func newMove(t *testing.T, policy jetstream.DeliverPolicy) *move {
 		t.Fatalf("the steps have %d blocks, want %d", len(m.blocks), moveBlocks)
 	}
 
-	role := sandbox.Name(t)
-	m.script(`CREATE ROLE ` + role + ` LOGIN PASSWORD 'secret';
-		GRANT SELECT, INSERT, UPDATE, DELETE ON effects, ` + inboxrow.Tables + ` TO ` + role)
-	login, err := url.Parse(w.database)
-	m.check(err)
-	login.User = url.UserPassword(role, "secret")
-	m.consumerURL = login.String()
+	_, m.consumerURL = m.newServiceRole()
+	m.refundsURL = m.consumerURL
 	m.startRelay()
 	return m
+}
+
+// newServiceRole creates a role with the checklist's privileges.
+func (m *move) newServiceRole() (role, databaseURL string) {
+	m.t.Helper()
+	role = sandbox.Name(m.t)
+	m.script(`CREATE ROLE ` + role + ` LOGIN PASSWORD 'secret';
+		GRANT SELECT, INSERT, UPDATE, DELETE ON effects, ` + inboxrow.Tables + ` TO ` + role)
+	login, err := url.Parse(m.database)
+	m.check(err)
+	login.User = url.UserPassword(role, "secret")
+	return role, login.String()
 }
 
 // psql pastes a block, and returns the rows of counts that it prints, without blanks.
@@ -78,13 +88,28 @@ func (m *move) psql(block int) (rows []string) {
 // paste runs a block in a shell, and returns its output.
 func (m *move) paste(block int) string {
 	m.t.Helper()
-	shell := exec.CommandContext(m.t.Context(), "sh", "-ec", m.blocks[block])
-	shell.Env = []string{"PATH=" + os.Getenv("PATH"), "CONSUMER_DATABASE_URL=" + m.consumerURL}
-	output, err := shell.CombinedOutput()
+	output, err := m.shell(block).CombinedOutput()
 	if err != nil || strings.Contains(string(output), "ERROR") {
 		m.t.Fatalf("%s\n%v:\n%s", m.blocks[block], err, output)
 	}
 	return string(output)
+}
+
+func (m *move) shell(block int) *exec.Cmd {
+	shell := exec.CommandContext(m.t.Context(), "sh", "-ec", m.blocks[block])
+	shell.Env = []string{
+		"PATH=" + os.Getenv("PATH"), "CONSUMER_DATABASE_URL=" + m.consumerURL, "REFUNDS_DATABASE_URL=" + m.refundsURL,
+	}
+	return shell
+}
+
+// seesItsIDs pastes the last check before the start of refunds, and reports whether the reader may go on.
+func (m *move) seesItsIDs(env ...string) bool {
+	shell := m.shell(moveLook)
+	shell.Env = append(shell.Env, env...)
+	output, err := shell.CombinedOutput()
+	m.t.Logf("%s", output)
+	return err == nil && strings.Contains(string(output), "refunds")
 }
 
 // verify pastes the first block, which must succeed, and returns the counts of each service.
@@ -125,6 +150,9 @@ func (m *move) deploy(name string, topics map[string]handler) (stop func()) {
 		Handlers:          inbox.Handlers{},
 		Config:            inbox.Config{Hold: true, Concurrency: 2, Log: sandbox.Logger(m.t)},
 		ConfigureConsumer: func(c *jetstream.ConsumerConfig) { c.DeliverPolicy = m.policy },
+	}
+	if name == "refunds" {
+		service.DatabaseURL = m.refundsURL
 	}
 	for topic, handle := range topics {
 		service.Handlers[strings.ToLower(m.stream)+"."+topic] = handle
@@ -260,6 +288,9 @@ func (m *move) moveUnderWrites() {
 	if hasStart != (m.policy == jetstream.DeliverNewPolicy) {
 		m.t.Fatalf("the step says that refunds has a start: %t", hasStart)
 	}
+	if !m.seesItsIDs() {
+		m.t.Fatal("refunds does not see its ids")
+	}
 	m.awaitMore("outbox")
 	m.deploy("refunds", map[string]handler{"cancelled": recordEffect})
 	passOver := func(context.Context, pgx.Tx, inbox.Message) error { return nil }
@@ -330,4 +361,54 @@ func TestMoveIsRuledOutByTheCheck(t *testing.T) {
 	m.exec(`DELETE FROM processed_events WHERE event_id IN (TABLE effects)`)
 	m.must("inbox redeliver --consumer shipping --rolled-back 2-2")
 	expect("0|0|1")
+}
+
+// Each role owns a schema of its name, and the inbox is in that of shipping. refunds would create an inbox of its own.
+func TestMoveWithASchemaForEachService(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := newMove(t, jetstream.DeliverAllPolicy)
+	var shipping, refunds string
+	shipping, m.consumerURL = m.newServiceRole()
+	refunds, m.refundsURL = m.newServiceRole()
+	m.script(`CREATE SCHEMA AUTHORIZATION ` + shipping + `; CREATE SCHEMA AUTHORIZATION ` + refunds)
+	for table := range strings.SplitSeq(inboxrow.Tables, ",") {
+		m.exec(`ALTER TABLE ` + table + ` SET SCHEMA ` + shipping)
+	}
+	asShipping, err := pgxpool.New(t.Context(), m.consumerURL)
+	m.check(err)
+	t.Cleanup(asShipping.Close)
+	m.pool = asShipping
+
+	m.commit("cancelled", "cancelled")
+	stop := m.deploy("shipping", map[string]handler{"cancelled": recordEffect})
+	m.await(`count(*) = 2 FROM effects`)
+	stop()
+	m.copyIDs()
+	m.paste(moveTakeOver)
+
+	expect := func(situation string, want bool, env ...string) {
+		t.Helper()
+		if got := m.seesItsIDs(env...); got != want {
+			t.Fatalf("%s, the reader goes on: %t", situation, got)
+		}
+	}
+	path := refunds + "," + shipping + ",public"
+	expect("with only the checklist's grants", false)
+	expect("without USAGE", false, "PGOPTIONS=-csearch_path="+path)
+	m.exec(`GRANT USAGE ON SCHEMA ` + shipping + ` TO ` + refunds)
+	expect("without the search_path", false)
+	expect("with the service's search_path", true, "PGOPTIONS=-csearch_path="+path)
+	m.exec(`ALTER ROLE ` + refunds + ` SET search_path = ` + path)
+	own := refunds + ".processed_events"
+	m.script(`CREATE TABLE ` + own + ` (LIKE ` + shipping + `.processed_events); ALTER TABLE ` + own + ` OWNER TO ` + refunds)
+	expect("with an inbox of its own", false)
+	m.exec(`DROP TABLE ` + own)
+	expect("with the role's search_path", true)
+
+	m.commit("cancelled")
+	m.deploy("refunds", map[string]handler{"cancelled": recordEffect})
+	m.await(`count(DISTINCT event_id) = 3 FROM effects`)
+	m.awaitAcks("refunds")
+	m.expectOnce(3)
 }

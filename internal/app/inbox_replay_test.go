@@ -2,6 +2,7 @@ package app
 
 import (
 	"context"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -47,6 +48,28 @@ func (b *billing) await(condition string) {
 	})
 }
 
+// prepareReplay takes the manual's steps in their order. No event may count as lost after any of them.
+func (b *billing) prepareReplay() {
+	b.t.Helper()
+	page, err := os.ReadFile("../../docs/operating-consumers.md")
+	b.check(err)
+	_, steps, _ := strings.Cut(string(page), "To rebuild the read model in place:")
+	steps, _, _ = strings.Cut(steps, "\n## ")
+	for line := range strings.Lines(steps) {
+		switch {
+		case strings.Contains(line, "nats consumer rm"):
+			b.check(b.js().DeleteConsumer(b.t.Context(), b.stream, "billing"))
+		case strings.Contains(line, "TRUNCATE"):
+			b.exec(strings.ReplaceAll(b.statementOf("operating-consumers.md", "TRUNCATE"), "shipments", "effects"))
+		default:
+			continue
+		}
+		if got := relay(b.t, b.env, "verify --effects"); got.code == exitVerdict {
+			b.t.Errorf("after the step with %q: %+v", line, got)
+		}
+	}
+}
+
 // Both ways of the manual rebuild a read model that has dead, held and discarded events.
 func TestReplayOfTheManual(t *testing.T) {
 	t.Parallel()
@@ -64,8 +87,7 @@ func TestReplayOfTheManual(t *testing.T) {
 	stop()
 
 	none := func(inbox.Message) bool { return false }
-	b.exec(strings.ReplaceAll(b.statementOf("operating-consumers.md", "TRUNCATE"), "shipments", "effects"))
-	b.check(b.js().DeleteConsumer(t.Context(), b.stream, "billing"))
+	b.prepareReplay()
 	b.project("billing", "effects", none)
 	b.expect("", exitOK, effectCounts{effects.Handled: 9})
 	b.must("inbox retry --consumer billing --all")
