@@ -39,9 +39,10 @@ type Database struct {
 	log        *slog.Logger
 
 	// Inspect sets these.
-	pooled      bool            // a connection pooler is in front of the database
-	firstServer time.Time       // the primary at the start; see failover.go
-	settings    sessionSettings // at the start; see settings.go
+	pooled       bool            // a connection pooler is in front of the database
+	firstServer  time.Time       // the primary at the start; see failover.go
+	settings     sessionSettings // at the start; see settings.go
+	asynchronous bool            // synchronous_commit was off at the start; see durable.go
 
 	restores atomic.Bool // each transaction begins by restoring the settings
 	flights  flights

@@ -34,10 +34,13 @@ func (d *Database) inspectIn(ctx context.Context, tx pgx.Tx, probes func(pgx.Tx)
 		return err
 	}
 	var backend uint32
-	row := tx.QueryRow(ctx, `SELECT pg_backend_pid(), `+serverStart+`, `+settingsColumns, Unprepared)
-	if err := row.Scan(&backend, IntoTime(&d.firstServer), &d.settings.searchPath, &d.settings.role); err != nil {
+	var asynchronous bool
+	row := tx.QueryRow(ctx, `SELECT pg_backend_pid(), `+serverStart+`, `+settingsColumns+`, `+commitsAsynchronously, Unprepared)
+	err := row.Scan(&backend, IntoTime(&d.firstServer), &d.settings.searchPath, &d.settings.role, &asynchronous)
+	if err != nil {
 		return err
 	}
+	d.noteCommitMode(asynchronous)
 	d.pooled = backend != tx.Conn().PgConn().PID() // a pooler makes up the id that it tells its clients
 	return nil
 }

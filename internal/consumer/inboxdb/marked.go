@@ -28,12 +28,14 @@ func LimitIdle(statements *pgx.Batch, limit time.Duration) {
 
 // DoMarked is Do for a transaction that may take any time. It returns a *LostError if there was no connection, if it
 // broke, if the commit is in doubt, or if the session was read-only or had lost the inbox's tables to a handler's SET.
+// Unlike that of Do, its commit waits for the disk (durable.go), so an ack may follow it.
 //
 // ctx needs no deadline: the transaction has a mark, so that the next replica can end it, and it is listed in
 // d.flights, so that it is interrupted when its server is replaced (failover.go).
 func (d *Database) DoMarked(ctx context.Context, mark Mark, statements *pgx.Batch, do func(pgx.Tx) error) error {
 	beginning, f := d.flights.start(ctx)
 	opening := d.marking(f, mark)
+	d.queueDurableCommit(opening)
 	opening.QueuedQueries = append(opening.QueuedQueries, statements.QueuedQueries...)
 	db := d.restored(d.db)
 	opened := false // the opening statements have succeeded, so a later error may be the handler's
