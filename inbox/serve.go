@@ -31,7 +31,7 @@ type Service struct {
 	// see [CreatePartitions].
 	Subjects []string
 
-	DatabaseURL string // of the consumer's database, with one host or several
+	DatabaseURL string // of the consumer's database, in the syntax of pgx, with one host or several
 	NATSURL     string // several are separated by commas
 
 	// Handle gives an event its effect; see Config.Handle. It gets every event of the JetStream consumer, also those of

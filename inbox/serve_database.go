@@ -27,9 +27,9 @@ const (
 // openPool returns the pool for DatabaseURL, without waiting for a connection. The pool calls fail if PostgreSQL has
 // refused every login for a minute.
 func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool, error) {
-	config, err := pgxpool.ParseConfig(s.DatabaseURL)
+	config, err := inboxdb.ParseURL(s.DatabaseURL)
 	if err != nil {
-		return nil, fmt.Errorf("read DatabaseURL: %w", err)
+		return nil, fmt.Errorf("%w: %w", configError("read DatabaseURL"), err)
 	}
 	s.Config.Name = s.Name
 	cfg := s.Config.withDefaults()

@@ -33,7 +33,8 @@ func newCredentials(parsed *pgx.ConnConfig, log *slog.Logger) credentials {
 func (c credentials) reread(conn *pgx.ConnConfig) {
 	fresh, err := pgx.ParseConfig(c.parsed.ConnString())
 	if err != nil {
-		c.log.Warn("a file that DatabaseURL names cannot be read, so this connection has the settings of the start", "reason", err)
+		c.log.Warn("a file that DatabaseURL names cannot be read, so this connection has the settings of the start",
+			"reason", redactedError{err})
 		return
 	}
 	if conn.Password == c.parsed.Password && sameLogin(fresh, c.parsed) {
