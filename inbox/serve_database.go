@@ -2,13 +2,11 @@ package inbox
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/relay/relay/internal/consumer/inboxdb"
@@ -50,7 +48,7 @@ func ensureTables(ctx context.Context, db DB, log *slog.Logger) error {
 		}
 		return nil
 	}
-	if errors.As(err, new(*pgconn.ConnectError)) { // its SQLSTATE is about the login, not about the tables
+	if inboxdb.LoginFailed(err) { // its SQLSTATE is about the login, not about the tables
 		return err
 	}
 	const notAllowed, noSchema = "42501", "3F000"

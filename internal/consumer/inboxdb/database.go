@@ -40,6 +40,7 @@ type Database struct {
 
 	// Inspect sets these.
 	pooled       bool            // a connection pooler is in front of the database
+	prepares     bool            // the connections rely on prepared statements
 	firstServer  time.Time       // the primary at the start; see failover.go
 	settings     sessionSettings // at the start; see settings.go
 	asynchronous bool            // synchronous_commit was off at the start; see durable.go
@@ -63,24 +64,52 @@ func Open(ctx context.Context, db DB, workers int, log *slog.Logger) (*Database,
 		log.Warn("the pool has no more connections than Concurrency, so a handler that takes one itself can wait for ever: raise pool_max_conns",
 			"max_conns", config.MaxConns, "concurrency", workers)
 	}
-	if conn := config.ConnConfig; conn.ConnectTimeout == 0 && severalHosts(conn) {
+	if lacksConnectTimeout(config) {
 		log.Warn("the pool has several hosts and no connect_timeout, so a host that has vanished blocks each new connection for minutes: " +
 			"add connect_timeout=3 to the URL")
 	}
-	config.MaxConns = 1
-	config.MinConns = 0
-	config.MinIdleConns = 0
-	config.MaxConnIdleTime = time.Minute
-	abandonBroken(config)
-	spare, err := pgxpool.NewWithConfig(ctx, config)
+	spare, err := openSpare(ctx, config)
 	if err != nil {
 		return nil, fmt.Errorf("copy the pool's configuration: %w", err)
 	}
 	return &Database{db: db, spare: spare, closeSpare: spare.Close, log: log}, nil
 }
 
+// openSpare returns a pool of one connection. It changes config, which is a copy of the program's.
+func openSpare(ctx context.Context, config *pgxpool.Config) (*pgxpool.Pool, error) {
+	config.MaxConns = 1
+	config.MinConns = 0
+	config.MinIdleConns = 0
+	config.MaxConnIdleTime = time.Minute
+	abandonBroken(config)
+	if config.New2Options == nil {
+		return pgxpool.NewWithConfig(ctx, config)
+	}
+	// NewWithConfig panics at the configuration of a pool from New2.
+	options := *config.New2Options
+	options.MaxConns = config.MaxConns
+	options.MinConns = &config.MinConns
+	options.MinIdleConns = &config.MinIdleConns
+	options.MaxConnIdleTime = &config.MaxConnIdleTime
+	options.BeforeClose = config.BeforeClose
+	return pgxpool.New2(ctx, config.ConnString(), options)
+}
+
 // Close closes the spare connection. The DB stays the program's.
 func (d *Database) Close() { d.closeSpare() }
+
+// lacksConnectTimeout reports whether a pool has several hosts, and no limit after which it tries the next one.
+func lacksConnectTimeout(config *pgxpool.Config) bool {
+	conn := config.ConnConfig
+	if config.New2Options != nil { // such a pool parses its string only when it connects
+		var err error
+		conn, err = pgx.ParseConfig(config.ConnString())
+		if err != nil {
+			return false // if the string is wrong, the first connection says so
+		}
+	}
+	return conn.ConnectTimeout == 0 && severalHosts(conn)
+}
 
 // severalHosts ignores the fallbacks that sslmode adds for the same host.
 func severalHosts(c *pgx.ConnConfig) bool {

@@ -42,6 +42,8 @@ func (d *Database) inspectIn(ctx context.Context, tx pgx.Tx, probes func(pgx.Tx)
 	}
 	d.noteCommitMode(asynchronous)
 	d.pooled = backend != tx.Conn().PgConn().PID() // a pooler makes up the id that it tells its clients
+	// Only a connection knows the mode: the configuration of a pool from pgxpool.New2 has none.
+	d.prepares = tx.Conn().Config().DefaultQueryExecMode == pgx.QueryExecModeCacheStatement
 	return nil
 }
 
@@ -50,7 +52,7 @@ func (d *Database) inspectIn(ctx context.Context, tx pgx.Tx, probes func(pgx.Tx)
 // session.
 func (d *Database) LosesStatements(ctx context.Context) (bool, error) {
 	pool, ok := d.db.(*pgxpool.Pool)
-	if !ok || !d.pooled || pool.Config().ConnConfig.DefaultQueryExecMode != pgx.QueryExecModeCacheStatement {
+	if !ok || !d.pooled || !d.prepares {
 		return false, nil
 	}
 	name := "inbox_probe_" + rand.Text()

@@ -72,6 +72,11 @@ func (d *Database) Await(
 	}
 }
 
+// LoginFailed reports whether err is that of a new connection. The second type is that of a pool from pgxpool.New2.
+func LoginFailed(err error) bool {
+	return errors.As(err, new(*pgconn.ConnectError)) || errors.As(err, new(*pgconn.ConnectionError))
+}
+
 // Down tells a database that may come back from one that refuses these credentials or settings.
 func Down(err error) bool {
 	if code := SQLState(err); code != "" {
