@@ -221,7 +221,9 @@ func (r *Resume) checkAnchor(ctx context.Context, reader *tailReader) error {
 func (r *Resume) regressed(s stream.State, err *RegressedError) error {
 	err.Stream = s.Name
 	err.Remade = !s.Created.Equal(r.stream.Created) && !s.CreatedWasReset()
-	err.Expired = s.MaxAge > 0 && time.Since(r.heard) > s.MaxAge
+	// The newest message is either one that this process has published, or one that it found when the last epoch began.
+	newest := later(r.heard, r.stream.LastTime)
+	err.Expired = s.MaxAge > 0 && time.Since(newest) > s.MaxAge
 	return err
 }
 

@@ -180,6 +180,26 @@ func TestStreamCameBackShorter(t *testing.T) {
 	})
 }
 
+// A new leader has had no ack yet, so only the stream can tell it how old the messages were.
+func TestLossBeforeTheFirstAckIsNoExpiry(t *testing.T) {
+	eachMode(t, func(c *jetstream.StreamConfig) { c.MaxAge = 7 * 24 * time.Hour }, func(t *testing.T, d *driver) {
+		if _, err := d.js.Publish(t.Context(), "s.a", []byte(`{}`)); err != nil {
+			t.Fatal(err)
+		}
+		d.begin(0)
+		if err := d.js.DeleteStream(t.Context(), "S"); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := d.js.CreateStream(t.Context(), d.stream.CachedInfo().Config); err != nil {
+			t.Fatal(err)
+		}
+		loss, is := errors.AsType[*RegressedError](d.resume(0))
+		if !is || loss.Expired {
+			t.Errorf("got %#v, want the loss of a message that has not expired", loss)
+		}
+	})
+}
+
 // The publisher does not read what others store under other subjects, however much that is: a session begins as quickly
 // as without these messages.
 func TestOthersAreNotRead(t *testing.T) {

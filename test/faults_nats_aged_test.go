@@ -88,6 +88,43 @@ func TestBrokerForgetsWhatHadExpired(t *testing.T) {
 	}
 }
 
+// The broker loses a former leader's messages before the new leader has published anything.
+func TestNewLeaderTellsLossFromExpiry(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, c := range map[string]struct {
+		maxAge time.Duration
+		left   int
+		logged string
+	}{
+		"fresh":   {7 * 24 * time.Hour, 10, "the broker lost events that it had acked"},
+		"expired": {time.Second, 0, "the missing messages had expired"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := startRestorableNATS(t)
+			w := f.w
+			reconfigure(t, w, func(s *jetstream.StreamConfig) { s.MaxAge = c.maxAge })
+			former := w.Start(noAudit)
+			insert(w, 1, 5)
+			w.WaitConfirmed()
+			f.keep()
+			insert(w, 6, 10)
+			w.WaitConfirmed()
+			stopped(t, former)
+			waitLeft(t, w, c.left)
+
+			leader := w.Start(noAudit, "--log-level=debug")
+			leader.WaitLog("epoch begins")
+			f.forget()
+			leader.WaitLog("but sequence 10 was acked")
+			if !strings.Contains(leader.Log(), c.logged) {
+				t.Errorf("the log does not say %q:\n%s", c.logged, leader.Log())
+			}
+		})
+	}
+}
+
 // waitLeft waits until the stream has so many messages left.
 func waitLeft(t *testing.T, w *harness.World, n int) {
 	t.Helper()
