@@ -104,7 +104,7 @@ func redeliveryPlanText(p human.OutputStyle, b *effects.Balance) string {
 	if n := b.Counts[effects.RolledBack]; n > 0 {
 		plan += rolledBackEvents(n) + " would be discarded\n"
 	}
-	return plan
+	return plan + followUpText(b)
 }
 
 // redeliverPlanned runs the second comparison, which acts on the confirmed plan, and prints its result.

@@ -201,7 +201,7 @@ func (e *effectCheck) goneText(p human.OutputStyle, name string) string {
 func (e *effectCheck) nextFor(b *effects.Balance) (text string) {
 	i := e.consumerInbox
 	i.consumer = b.Name
-	text = cautionText(b) + e.nextRedeliver(b)
+	text = cautionText(b) + followUpText(b) + e.nextRedeliver(b)
 	if len(b.Misfits) > 0 {
 		text += "  next: relay explain " + string(finding.ConsumerPartitions) + "\n"
 	}
@@ -228,6 +228,16 @@ func cautionText(b *effects.Balance) string {
 }
 
 const rolledBackHelp = "docs/reference/effects.md#rolled-back-events"
+
+// followUpText goes before a command that runs handlers again. The events that their lost transactions had emitted can
+// be in a stream already, and would be emitted once more under new ids.
+func followUpText(b *effects.Balance) string {
+	if b.Counts[effects.Lost] == 0 {
+		return ""
+	}
+	return "  if its handlers emit events, redelivery can make other services apply those twice:\n" +
+		"  first see docs/reference/effects.md#if-the-service-emits-events\n"
+}
 
 // nextRedeliver returns the command for a consumer's lost and rolled-back events, if it has any.
 func (e *effectCheck) nextRedeliver(b *effects.Balance) string {

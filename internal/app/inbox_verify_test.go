@@ -55,7 +55,11 @@ func TestVerifyReachesTheEffect(t *testing.T) {
 	b.expect("", exitVerdict, effectCounts{effects.Handled: 3, effects.Discarded: 1, effects.Lost: 3})
 	b.expect(" --pruned-before 2999-01-01T00:00:00Z", exitOK, effectCounts{effects.Handled: 3, effects.Discarded: 1, effects.Pruned: 3})
 	traces("6", "acked, without a record")
+	const followUps = "if its handlers emit events"
+	shows(t, relay(t, w.env, "verify --effects"), followUps)
+	shows(t, w.must("inbox redeliver --consumer billing --dry-run"), followUps)
 	b.redeliver("3 lost events")
+	omits(t, w.must("verify --effects"), followUps)
 	b.serve("")
 	b.expect("", exitOK, effectCounts{effects.Handled: 6, effects.Discarded: 1})
 	b.expectOnce(6)

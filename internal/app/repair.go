@@ -137,7 +137,7 @@ func (r *repair) printResult(report *balance.Report, done bool) error {
 		return nil
 	}
 	text := balanceText(human.StyleOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
-	return r.print(text + r.noteText(report))
+	return r.print(text + r.noteText(report) + r.consumersText(done))
 }
 
 // sent returns the number of events that were sent, or that would be.

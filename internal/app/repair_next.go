@@ -42,6 +42,17 @@ func (r *repair) noteText(report *balance.Report) string {
 		r.c.complete("relay repair --where true") + "\n    " + r.c.complete("relay accept") + "\n"
 }
 
+// consumersText asks for a check of the consumers after a repair has restored messages that the stream once had. If
+// NATS had lost them, a consumer that has kept its position skips the events that get their sequences, and the repair's
+// own verdict cannot show that.
+func (r *repair) consumersText(done bool) string {
+	if !done || r.plan.Removed == 0 {
+		return ""
+	}
+	return "  if NATS had lost these messages, consumers may have skipped events\n" +
+		r.c.next("relay verify --inbox-url URL  # for each consumer's database")
+}
+
 // limitedChoiceText tells how to send or abandon the unknown and earlier events after a repair with --only. A printed
 // repair repeats that condition and a printed accept does not, so the text says which events each is for.
 func (r *repair) limitedChoiceText() (text string) {

@@ -21,6 +21,7 @@ func TestRepairDoesNotAdviseItselfForRowsThatOnlyLeavesOut(t *testing.T) {
 	got := w.must("repair --yes --where true --only topic='first'")
 	shows(t, got, "1 row is from before", "run the same command with --where true and without --only", abandonsAll)
 	omits(t, got, "relay repair --where")
+	omits(t, got, checkOfConsumers) // the stream has never had these events
 	omits(t, w.must("repair --yes --where true"), "from before relay's service, and retention")
 	shows(t, w.must("tail --no-follow"), ".first", ".second")
 }

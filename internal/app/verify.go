@@ -18,7 +18,8 @@ import (
 )
 
 func (a *app) verifyCommand() *cli.Command {
-	since := newSetting("since", "", "`age or time` by created_at from which events are compared, for example 24h or 2006-01-02T15:04:05Z; all by default")
+	since := newSetting("since", "", "`age or time` by created_at from which events are compared, "+
+		"for example 24h or 2006-01-02T15:04:05Z; all by default; does not limit the check of consumers")
 	wait := newSetting("wait", "10s", "maximum `time` to wait for pending events")
 	records := newEffectSettings("`URL` of a consumer's database: also reconcile what its consumers have acked with what it has recorded")
 	consumers := newSwitch("effects", "reconcile the consumers, too, with the database that RELAY_INBOX_URL names")
