@@ -101,24 +101,67 @@ func TestRunbookPassesAnUnreadableMessageOn(t *testing.T) {
 	t.Parallel()
 	t.Run("in a service that prunes", func(t *testing.T) {
 		t.Parallel()
-		followManual(t).passUnreadableMessageOn(1)
+		r := followManual(t)
+		r.prune()
+		r.passUnreadableMessageOn(1)
 	})
 	t.Run("in a service without any row, with two events pending", func(t *testing.T) {
 		t.Parallel()
-		r := followManual(t)
-		r.execInbox(`DELETE FROM inbox_horizons`)
-		r.passUnreadableMessageOn(2)
+		followManual(t).passUnreadableMessageOn(2)
 	})
+}
+
+// Other events without a record fill the dry run's list, so the reader must choose a time, and first chooses a late one.
+func TestRunbookNoticesAnEventThatWasNotPassedOn(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const others = 101
+	r := followManual(t)
+	r.prune()
+	consumer := r.createConsumer(1)
+	r.Exec(`INSERT INTO outbox (topic, payload) SELECT 'order.placed', '{"id": "unwanted"}' FROM generate_series(1, $1::int)`, others)
+	for range others {
+		check(t, r.next(consumer).DoubleAck(t.Context()))
+	}
+	r.place()
+	taken := r.next(consumer)
+	check(t, taken.DoubleAck(t.Context()))
+	id := taken.Headers().Get(outbox.HeaderMsgID)
+
+	dryRun := readPage(t, "runbook.md").block(t, "--pruned-before never --dry-run")
+	redeliverFrom := func(at string) { r.succeeds(strings.Replace(dryRun, "never --dry-run", at, 1)) }
+	redeliverFrom(time.Now().Format(time.RFC3339Nano))
+	r.startReplica()
+	if r.tracesAsHandled(id) {
+		t.Fatal("the last step passes an event without an effect")
+	}
+	redeliverFrom(taken.Headers().Get("Relay-Committed-At"))
+	r.expectEffects()
+	if !r.tracesAsHandled(id) {
+		t.Error("the last step does not pass the handled event")
+	}
+}
+
+// tracesAsHandled takes the runbook's last step.
+func (r *reader) tracesAsHandled(id string) bool {
+	command := readPage(r.t, "runbook.md").block(r.t, `relay trace --inbox-url "$CONSUMER_DATABASE_URL" ID`)
+	return strings.Contains(r.succeeds(strings.TrimSuffix(command, "ID")+"--relay= "+id), "shipping: handled at")
+}
+
+// createConsumer creates the page's JetStream consumer for a test that fetches the messages itself.
+func (r *reader) createConsumer(maxAckPending int) jetstream.Consumer {
+	var settings jetstream.ConsumerConfig
+	check(r.t, json.Unmarshal([]byte(readRecipe(r.t, r.manual).settings), &settings))
+	settings.MaxAckPending = maxAckPending
+	settings.AckWait = time.Hour // the test ends that wait itself
+	consumer, err := r.JS.CreateConsumer(r.t.Context(), "OUTBOX", settings)
+	check(r.t, err)
+	return consumer
 }
 
 func (r *reader) passUnreadableMessageOn(maxAckPending int) {
 	t := r.t
-	var settings jetstream.ConsumerConfig
-	check(t, json.Unmarshal([]byte(readRecipe(t, r.manual).settings), &settings))
-	settings.MaxAckPending = maxAckPending
-	settings.AckWait = time.Hour // the test ends that wait itself
-	consumer, err := r.JS.CreateConsumer(t.Context(), "OUTBOX", settings)
-	check(t, err)
+	consumer := r.createConsumer(maxAckPending)
 	r.Exec(insertEvent, "order.placed", "city-Zürich", nil, `{"id": "unreadable"}`)
 	r.orders = append(r.orders, "unreadable")
 	r.place()
@@ -145,6 +188,11 @@ func (r *reader) passUnreadableMessageOn(maxAckPending int) {
 	r.startReplica()
 	r.expectEffects()
 	r.expectVerdict(0, counts{"handled": 2})
+	for _, id := range noted {
+		if !r.tracesAsHandled(id) {
+			t.Errorf("the last step does not pass event %s", id)
+		}
+	}
 }
 
 // takePending plays the command until no ack is outstanding, and returns the events' ids.

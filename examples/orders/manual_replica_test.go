@@ -18,6 +18,7 @@ import (
 // recipe has the code blocks of docs/any-language.md from which a consumer is built.
 type recipe struct {
 	settings                             string // of the JetStream consumer
+	register                             string
 	begin, claim, storeDead              string
 	findRequest, takeRequest, endRequest string
 }
@@ -26,6 +27,7 @@ func readRecipe(t *testing.T, manual page) recipe {
 	t.Helper()
 	return recipe{
 		settings:    manual.block(t, "durable_name"),
+		register:    manual.block(t, "INSERT INTO inbox_horizons (consumer)"),
 		begin:       "BEGIN; " + manual.block(t, "SET LOCAL idle"),
 		claim:       manual.block(t, "INSERT INTO processed_events"),
 		storeDead:   manual.block(t, "INSERT INTO inbox_dead"),
@@ -55,6 +57,11 @@ func (r *replica) turn(ctx context.Context) error {
 	consumer, err := r.ensureConsumer(ctx)
 	if err != nil {
 		return err
+	}
+	if consumer.CachedInfo().AckFloor.Consumer == 0 {
+		if _, err := r.db.Exec(ctx, r.register); err != nil {
+			return err
+		}
 	}
 	if err := r.retryDeadLetter(ctx); err != nil {
 		return err

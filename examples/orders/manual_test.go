@@ -87,7 +87,6 @@ func followManual(t *testing.T) *reader {
 	ddl, _, _ := strings.Cut(r.manual.block(t, "relay outbox ddl"), "|")
 	r.execInbox(r.succeeds(ddl))
 	r.execInbox(`CREATE TABLE shipments (n bigint GENERATED ALWAYS AS IDENTITY, order_id text NOT NULL)`)
-	r.execInbox(r.manual.block(t, "INSERT INTO inbox_horizons"))
 	return r
 }
 
@@ -260,12 +259,14 @@ func (r *reader) redeliver() {
 	r.succeeds(strings.Replace(command, " URL", ` "$CONSUMER_DATABASE_URL"`, 1))
 }
 
+func (r *reader) prune() { r.execInbox(r.manual.block(r.t, "DELETE FROM processed_events")) }
+
 func (r *reader) testPruning() {
 	r.execInbox(`INSERT INTO processed_events (consumer, event_id, processed_at) VALUES
 		('shipping', 'old', now() - interval '12 days'),
 		('shipping', 'can be repaired', now() - interval '10 days'),
 		('billing', 'of another service', now() - interval '12 days')`)
-	r.execInbox(r.manual.block(r.t, "INSERT INTO inbox_horizons"))
+	r.prune()
 	kept := column(r.t, r.inbox, `SELECT event_id FROM processed_events WHERE processed_at < now() - interval '1 day' ORDER BY 1`)
 	if want := []string{"can be repaired", "of another service"}; !slices.Equal(kept, want) {
 		r.t.Errorf("pruning has kept %q, want %q", kept, want)

@@ -161,6 +161,17 @@ async function ensureConsumer(nc: NatsConnection): Promise<Consumer> {
   return consumers.get(STREAM, CONSUMER);
 }
 
+// register tells `relay verify` that a new service has pruned no ids. A service with acks or ids may have pruned some.
+async function register(db: pg.Client, events: Consumer): Promise<void> {
+  const info = await events.info(true); // as of the look-up, without another request
+  if (info.ack_floor.consumer_seq > 0) return;
+  await db.query(
+    `INSERT INTO inbox_horizons (consumer) SELECT $1::text
+     WHERE NOT EXISTS (SELECT FROM processed_events WHERE consumer = $1) ON CONFLICT DO NOTHING`,
+    [CONSUMER],
+  );
+}
+
 async function consume(db: pg.Client, nc: NatsConnection, stop: AbortSignal): Promise<void> {
   let events: Consumer | undefined;
   let nextCheck = 0;
@@ -168,6 +179,7 @@ async function consume(db: pg.Client, nc: NatsConnection, stop: AbortSignal): Pr
     if (!events || performance.now() >= nextCheck) {
       if (await retryDeadLetter(db)) continue;
       events = await ensureConsumer(nc); // a fetch from a deleted consumer can look as if there were no message
+      await register(db, events);
       nextCheck = performance.now() + 5000;
     }
     const message = await events.next({ expires: 1000 });

@@ -32,7 +32,7 @@ import nats
 import psycopg
 from nats.aio.msg import Msg
 from nats.js import JetStreamContext
-from nats.js.api import AckPolicy, ConsumerConfig
+from nats.js.api import AckPolicy, ConsumerConfig, ConsumerInfo
 from nats.js.errors import NotFoundError
 from psycopg.errors import ReadOnlySqlTransaction
 from psycopg.types.json import Jsonb
@@ -139,16 +139,27 @@ async def retry_dead_letter(db: psycopg.AsyncConnection) -> bool:
     return True
 
 
-async def ensure_consumer(js: JetStreamContext) -> None:
+async def ensure_consumer(js: JetStreamContext) -> ConsumerInfo:
     """Create the JetStream consumer if it is missing. One that exists keeps its settings."""
     try:
-        await js.consumer_info(STREAM, CONSUMER)
+        info: ConsumerInfo = await js.consumer_info(STREAM, CONSUMER)
     except NotFoundError:
         config = ConsumerConfig(
             name=CONSUMER, durable_name=CONSUMER, ack_policy=AckPolicy.EXPLICIT, ack_wait=5, max_ack_pending=1
         )
-        await js.add_consumer(STREAM, config)
+        info = await js.add_consumer(STREAM, config)
         print("created the JetStream consumer", flush=True)
+    return info
+
+
+async def register(db: psycopg.AsyncConnection, info: ConsumerInfo) -> None:
+    """Tell `relay verify` that a new service has pruned no ids. A service with acks or ids may have pruned some."""
+    if info.ack_floor and info.ack_floor.consumer_seq == 0:
+        await db.execute(
+            """INSERT INTO inbox_horizons (consumer) SELECT %s
+            WHERE NOT EXISTS (SELECT FROM processed_events WHERE consumer = %s) ON CONFLICT DO NOTHING""",
+            (CONSUMER, CONSUMER),
+        )
 
 
 async def consume(
@@ -159,7 +170,8 @@ async def consume(
         if time.monotonic() >= next_check:
             if await retry_dead_letter(db):
                 continue
-            await ensure_consumer(js)  # a fetch from a deleted consumer can look as if there were no message
+            info = await ensure_consumer(js)  # a fetch from a deleted consumer can look as if there were no message
+            await register(db, info)
             next_check = time.monotonic() + 5
         try:
             for message in await events.fetch(1, timeout=1):
