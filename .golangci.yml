@@ -43,6 +43,7 @@ linters:
           files:
             - "!$test"
             - ${config-path}/checkpoint/**
+            - ${config-path}/internal/consumer/schedule/**
             - ${config-path}/internal/evidence/{verdict,history}/**
             - ${config-path}/slot/{record,record_merge,record_rules}.go
           list-mode: strict

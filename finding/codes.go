@@ -172,6 +172,14 @@ const (
 	ConsumerPartitions    Code = "consumer_partitions"      // a consumer is for another number of partitions than the subject has
 )
 
+// What relay inbox watch reports.
+const (
+	EffectsLost     Code = "effects_lost"     // a consumer has acked events of which its database has no record
+	ConsumerMissing Code = "consumer_missing" // a registered service lacks a JetStream consumer
+	WatcherBlind    Code = "watcher_blind"    // the watcher cannot compare acks and records
+	SweepStalled    Code = "sweep_stalled"    // the watcher cannot compare the older messages
+)
+
 // Why publishing pauses.
 const (
 	Refused      Code = "refused"       // JetStream answered with an error

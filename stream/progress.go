@@ -65,8 +65,16 @@ func (c *Consumer) ProgressOnAnySubject(m *Message) Progress {
 		return BeganLater
 	case m.Sequence > info.Delivered.Sequence:
 		return NotDelivered
-	case m.Sequence > info.AckFloor.Sequence && info.AckPending > 0:
+	case m.Sequence > c.DoneThrough():
 		return InWork
 	}
 	return Done
+}
+
+// DoneThrough returns the sequence up to which the consumer is [Done] with all its messages.
+func (c *Consumer) DoneThrough() uint64 {
+	if c.info.AckPending > 0 {
+		return min(c.info.AckFloor.Sequence, c.info.Delivered.Sequence)
+	}
+	return c.info.Delivered.Sequence
 }

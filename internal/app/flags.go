@@ -34,6 +34,7 @@ const (
 	followsSetup   = groupLog << (iota + 1) // the command reads it by itself, whenever it changes
 	checksSetup                             // it also refuses settings that contradict it, since its work is permanent
 	reportsOutages                          // it continues without it, in order to report that PostgreSQL cannot be asked
+	ignoresSetup                            // it never connects to the producer's database
 )
 
 // sharedSettings are the settings that more than one command has.

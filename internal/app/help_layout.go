@@ -13,7 +13,7 @@ var tasks = []section{ //nolint:gochecknoglobals // constant
 	{"Set up and run", []string{"setup", "doctor", "run"}},
 	{"Inspect delivery", []string{"status", "tail", "trace", "verify", "explain"}},
 	{"Recover", []string{"repair", "accept", "stream accept"}},
-	{"Look after consumers", []string{"inbox dead", "inbox retry", "inbox discard", "inbox redeliver"}},
+	{"Look after consumers", []string{"inbox watch", "inbox dead", "inbox retry", "inbox discard", "inbox redeliver"}},
 	{"Set up step by step", []string{"outbox ddl", "outbox create", "stream create", "slot create"}},
 	{"Clean up", []string{"outbox prune", "slot list", "slot release", "slot drop"}},
 }
@@ -87,6 +87,7 @@ var examples = map[string][]string{ //nolint:gochecknoglobals // constant
 	"relay accept":  {`relay accept --only "topic = 'order.test'"`},
 	"relay version": {"relay version --json"},
 
+	"relay inbox watch":     {exampleInbox, "relay inbox watch --listen :9474"},
 	"relay inbox dead":      {exampleInbox, "relay inbox dead --consumer shipping"},
 	"relay inbox retry":     {exampleInbox, "relay inbox retry --consumer shipping --all"},
 	"relay inbox discard":   {exampleInbox, "relay inbox discard --consumer shipping \\", "  --event " + exampleID},

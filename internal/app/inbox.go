@@ -116,7 +116,7 @@ func (a *app) inboxCommand() *cli.Command {
 				}
 				return func(ctx context.Context, c common) error { return a.inboxRetry(ctx, i.under(c), ids) }
 			}),
-		a.discardCommand(), a.redeliverCommand())
+		a.discardCommand(), a.redeliverCommand(), a.inboxWatchCommand())
 }
 
 func (a *app) require(settings ...*setting) {

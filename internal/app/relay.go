@@ -46,12 +46,12 @@ func (cfg runConfig) run(ctx context.Context) error {
 
 // lastWord logs why relay ends if the log is JSON: programs that read it could not parse a printed error. Otherwise the
 // error is printed, as by every other command.
-func (cfg runConfig) lastWord(err error) error {
+func (c common) lastWord(err error) error {
 	e, ok := errors.AsType[*exitError](err)
-	if !ok || !cfg.logJSON {
+	if !ok || !c.logJSON {
 		return err
 	}
-	cfg.log.Error("the relay ends", append(finding.Attrs(e.err), "exit_code", e.code)...)
+	c.log.Error("the relay ends", append(finding.Attrs(e.err), "exit_code", e.code)...)
 	return &exitError{code: e.code}
 }
 

@@ -265,7 +265,7 @@ func TestExplainLeadsOn(t *testing.T) {
 func TestExplainTakesAlerts(t *testing.T) {
 	t.Parallel()
 	rule := regexp.MustCompile(`(?s)- alert: (\w+).*?runbook_url: (\S+)`)
-	for _, file := range []string{"relay.rules.yml", "inbox.rules.yml"} {
+	for _, file := range []string{"relay.rules.yml", "inbox.rules.yml", "watch.rules.yml"} {
 		text, err := os.ReadFile("../../deploy/prometheus/" + file)
 		alerts := rule.FindAllStringSubmatch(string(text), -1)
 		if err != nil || len(alerts) == 0 {

@@ -87,7 +87,7 @@ func (s *sharedSettings) named(name string) *setting {
 func (a *app) resolve(ctx context.Context, groups group, c common) (common, error) {
 	hasSetup := groups&(groupTable|groupStream) != 0
 	connects := groups&(groupPostgres|groupNATS) != 0
-	if groups&followsSetup != 0 || !hasSetup || !connects {
+	if groups&(followsSetup|ignoresSetup) != 0 || !hasSetup || !connects {
 		return c, nil
 	}
 	p := c.pipeline()

@@ -38,6 +38,8 @@ type Set struct {
 	// StreamPause is the pause between two inspections of the stream for the metrics and the status page, and
 	// StreamBackoff the pause after one that has failed.
 	StreamPause, StreamBackoff time.Duration
+	// WatchPause is the pause between two rounds of relay inbox watch, and WatchSweep the time for which a round sweeps.
+	WatchPause, WatchSweep time.Duration
 }
 
 type key struct{}

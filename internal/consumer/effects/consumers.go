@@ -97,11 +97,16 @@ func (r *Report) balance(name string) *Balance {
 	if i := slices.IndexFunc(r.Consumers, func(b *Balance) bool { return b.Name == name }); i >= 0 {
 		return r.Consumers[i]
 	}
+	b := newBalance(name)
+	r.Consumers = append(r.Consumers, b)
+	return b
+}
+
+func newBalance(name string) *Balance {
 	b := &Balance{Name: name, Counts: map[State]uint64{}, Examples: map[State][]string{}, LostBySubject: map[string]uint64{}, Misfits: []string{}}
 	for _, state := range States() {
 		b.Counts[state] = 0
 	}
-	r.Consumers = append(r.Consumers, b)
 	return b
 }
 

@@ -23,6 +23,20 @@ type filterCursor struct {
 	present  []string          // the filter that JetStream reports now
 	recorded []inboxrow.Filter // those of the consumer's history, the oldest first
 	begun    int               // how many of the recorded ones had begun at the last message; reach raises it
+
+	// patient leaves out the subjects that were added to the last recorded filter. The service records such a change
+	// within a minute, and until then their older messages would look lost.
+	patient bool
+}
+
+// from returns a patient cursor for the messages from a sequence on. It has not seen the earlier records, which can
+// show that a filter has begun, so in doubt it takes a message for filtered.
+func (c *filterCursor) from(sequence uint64) filterCursor {
+	cursor := filterCursor{present: c.present, recorded: c.recorded, patient: true}
+	if len(c.recorded) > 0 && sequence > c.recorded[0].Last.Sequence { // the time before the history is over
+		cursor.begun = 1
+	}
+	return cursor
 }
 
 func matches(subjects []string, m *stream.Message) bool {
@@ -56,7 +70,7 @@ func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
 	switch {
 	case matches(latest.Subjects, m) && (certain || matches(next, m)):
 		return meant
-	case afterAllRecords && matches(c.present, m): // no replica has recorded the change to the present filter
+	case afterAllRecords && matches(c.present, m) && !c.patient: // no replica has recorded the change to the present filter
 		return perhaps
 	}
 	return c.leftOut(m)

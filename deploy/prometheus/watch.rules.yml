@@ -1,0 +1,63 @@
+# For the gauges of relay inbox watch. Load relay.rules.yml and inbox.rules.yml, too. Nothing here needs adapting.
+groups:
+  - name: inbox-watch
+    rules:
+      - alert: InboxEffectsLost
+        # A watcher that is down, blind or in its first sweep shows no count, so the last one holds for up to a day.
+        expr: last_over_time((max by (job, stream, consumer) (inbox_lost_effects + inbox_unknown_effects))[1d:30s]) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Consumer {{ $labels.consumer }} has no record of {{ $value }} acked events of stream {{ $labels.stream }}
+          description: Run relay verify --inbox-url, as the runbook says. It tells lost events from rolled-back ones, and prints the next step.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#effects-lost
+
+      - alert: InboxEffectsUnchecked
+        # The relays list the JetStream consumers, so this also finds a watcher that was never started.
+        expr: |
+          group by (job, consumer) (relay_consumer_wait_seconds{consumer!=""})
+          unless on (consumer)
+          label_replace(max by (durable) (inbox_checked_timestamp_seconds) > time() - 300, "consumer", "$1", "durable", "(.*)")
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Nothing checks the effects of JetStream consumer {{ $labels.consumer }} ({{ $labels.job }})
+          description: Its watcher is down or blind, or finds no record of it. Silence this for a consumer that has no inbox.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#effects-unchecked
+
+      - alert: InboxWatcherBlind
+        expr: inbox_watcher_blind > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The watcher at {{ $labels.instance }} cannot check {{ if $labels.stream }}stream {{ $labels.stream }}{{ else }}its inbox{{ end }}
+          description: Its log has the reason, such as an outage, a standby, row-level security or a missing privilege.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#watcher-blind
+
+      - alert: InboxConsumerMissing
+        expr: max by (job, stream, consumer) (inbox_missing_consumers) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Service {{ $labels.consumer }} lacks a JetStream consumer on stream {{ $labels.stream }}
+          description: Start the service, which creates it again. If the service is retired, delete its rows from inbox_consumers.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-missing
+
+      - alert: InboxSweepStalled
+        expr: inbox_sweep_idle_seconds > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The watcher at {{ $labels.instance }} has swept nothing of stream {{ $labels.stream }} for {{ $value | humanizeDuration }}
+          description: A loss among the older events would raise no alert. The watcher's log has the reason.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#sweep-stalled
+
+      - alert: InboxSweepUnfinished
+        # The range bridges restarts of the watcher, each of which begins the sweep again.
+        expr: min by (job, stream, consumer) (min_over_time(inbox_unchecked_messages[1h])) > 0
+        for: 2d
+        labels: {severity: warning}
+        annotations:
+          summary: No sweep of stream {{ $labels.stream }} for consumer {{ $labels.consumer }} has ended in two days
+          description: The sweep is too slow, or keeps beginning again. A loss among the older events would raise no alert.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#sweep-stalled

@@ -1,0 +1,221 @@
+package schedule
+
+import (
+	"slices"
+	"time"
+)
+
+// Service is the schedule of one service on one stream. The zero value is ready, and it belongs to one goroutine.
+//
+// Each round calls Begin, compares as many pending blocks as it can, and passes their tallies to Record. A block stays
+// pending until it is recorded, so a round may end anywhere.
+type Service struct {
+	view   View
+	first  Block   // the number of blocks[0]
+	blocks []state // one for each block of the stream
+
+	newest      time.Time // of the newest record that a comparison has seen
+	newestBlock Block
+	lastFaulty  Block // the faulty block that had the last turn
+	swept       bool  // a sweep has been complete
+}
+
+// state is what a service remembers of a block. A large stream has hundreds of thousands, so it is small.
+type state struct {
+	lost, unknown     uint16
+	unacked, recorded bool // as in Tally
+	due, stale        bool
+}
+
+func (b state) faults() uint64 { return uint64(b.lost) + uint64(b.unknown) }
+
+// Queue selects pending blocks.
+type Queue int
+
+// The queues, in the order in which a round serves them.
+const (
+	Due Queue = iota
+	Stale
+)
+
+func (b state) in(q Queue) bool {
+	if q == Due {
+		return b.due
+	}
+	return b.stale
+}
+
+// Begin starts a round, and marks the blocks that it should compare. wentBack means that the stream has lost its end
+// since the last round, so that a sequence can have another message now.
+func (s *Service) Begin(v View, wentBack bool) {
+	earlier := s.view
+	s.view = v
+	s.fitToStream()
+	s.markWitnesses()
+	s.markNextFaulty()
+	if wentBack || v.Basis != earlier.Basis {
+		s.beginSweep()
+		for _, acked := range v.Acked { // a sweep can take hours to reach the last ack of a service that is behind
+			s.mark(BlockOf(min(acked, v.Last)))
+		}
+		return
+	}
+	s.markAfter(earlier.Last, v.Last, func(state) bool { return true })
+	for durable, acked := range v.Acked {
+		s.markAfter(earlier.Acked[durable], acked, func(b state) bool { return b.unacked || b.stale })
+	}
+}
+
+// fitToStream drops the blocks that have left the stream, and adds the new ones.
+func (s *Service) fitToStream() {
+	if s.view.empty() {
+		s.blocks = nil
+		return
+	}
+	first := BlockOf(s.view.First)
+	blocks := make([]state, BlockOf(s.view.Last)-first+1)
+	for i := range blocks {
+		number := first + Block(i)
+		if known := s.at(number); known != nil {
+			blocks[i] = *known
+		}
+	}
+	s.first = first
+	s.blocks = blocks
+}
+
+// at returns the state of a block, or nil if that is outside the stream.
+func (s *Service) at(b Block) *state {
+	if b < s.first || b-s.first >= Block(len(s.blocks)) {
+		return nil
+	}
+	return &s.blocks[b-s.first]
+}
+
+func (s *Service) mark(b Block) {
+	if known := s.at(b); known != nil {
+		known.due = true
+	}
+}
+
+// markAfter marks the blocks of the sequences after one and up to another, as far as they meet a condition.
+func (s *Service) markAfter(after, through uint64, condition func(state) bool) {
+	from := max(after+1, s.view.First)
+	through = min(through, s.view.Last)
+	if from > through {
+		return
+	}
+	for b := BlockOf(from); b <= BlockOf(through); b++ {
+		if condition(*s.at(b)) {
+			s.mark(b)
+		}
+	}
+}
+
+// markWitnesses marks the block with the newest record, and the last two blocks with records. It takes two because
+// concurrent handlers commit in any order, and the last block may have only just begun.
+func (s *Service) markWitnesses() {
+	if !s.newest.IsZero() {
+		s.mark(s.newestBlock)
+	}
+	wanted := 2
+	for i := len(s.blocks) - 1; i >= 0 && wanted > 0; i-- {
+		if s.blocks[i].recorded {
+			s.blocks[i].due = true
+			wanted--
+		}
+	}
+}
+
+// markNextFaulty marks one faulty block, and each in turn. A cure shows in any of them, and so a large loss that nobody
+// cures costs no more than a small one.
+func (s *Service) markNextFaulty() {
+	faulty := s.faulty()
+	if len(faulty) == 0 {
+		return
+	}
+	next, _ := slices.BinarySearch(faulty, s.lastFaulty+1)
+	s.lastFaulty = faulty[next%len(faulty)]
+	s.mark(s.lastFaulty)
+}
+
+func (s *Service) faulty() (faulty []Block) {
+	for i, b := range s.blocks {
+		if b.faults() > 0 {
+			faulty = append(faulty, s.first+Block(i))
+		}
+	}
+	return faulty
+}
+
+// beginSweep makes all blocks stale. Their faults count until a comparison shows that they are gone.
+func (s *Service) beginSweep() {
+	s.newest = time.Time{} // another server has another clock
+	for i := range s.blocks {
+		s.blocks[i].stale = true
+	}
+}
+
+// Pending returns the newest blocks of a queue, up to limit.
+func (s *Service) Pending(q Queue, limit int) (pending []Block) {
+	for i := len(s.blocks) - 1; i >= 0 && len(pending) < limit; i-- {
+		if s.blocks[i].in(q) {
+			pending = append(pending, s.first+Block(i))
+		}
+	}
+	return pending
+}
+
+// Awaits reports whether a block of the stream is in a queue.
+func (s *Service) Awaits(q Queue, b Block) bool { return s.at(b).in(q) }
+
+// Worsens reports whether a tally has more faults than its block had.
+func (s *Service) Worsens(t Tally) bool { return t.Lost+t.Unknown > s.at(t.Block).faults() }
+
+func (s *Service) improves(t Tally) bool { return t.Lost+t.Unknown < s.at(t.Block).faults() }
+
+// surprises reports whether a tally has a new fault in a block that no sweep was about to compare.
+func (s *Service) surprises(t Tally) bool { return s.Worsens(t) && !s.at(t.Block).stale }
+
+// Record stores the tallies of some blocks, which were compared under the view of this round.
+func (s *Service) Record(tallies []Tally) {
+	faulty := s.faulty()
+	// The first fault can be the end of a larger loss. Further ones begin no sweep, or a service that keeps losing
+	// effects would be swept for ever.
+	if len(faulty) == 0 && slices.ContainsFunc(tallies, s.surprises) {
+		s.beginSweep()
+	}
+	if slices.ContainsFunc(tallies, s.improves) {
+		for _, b := range faulty {
+			s.mark(b)
+		}
+	}
+	for _, t := range tallies {
+		*s.at(t.Block) = state{lost: uint16(t.Lost), unknown: uint16(t.Unknown), unacked: t.Unacked, recorded: t.Recorded}
+		if t.Newest.After(s.newest) {
+			s.newest = t.Newest
+			s.newestBlock = t.Block
+		}
+	}
+	s.swept = s.swept || len(s.Pending(Stale, 1)) == 0
+}
+
+// Totals is what is known of a service in the whole stream.
+type Totals struct {
+	Lost, Unknown uint64
+	Unswept       uint64 // sequences that wait for the sweep
+	Swept         bool   // a sweep has been complete; before that, a count of 0 proves nothing
+}
+
+// Totals adds the blocks up.
+func (s *Service) Totals() Totals {
+	t := Totals{Swept: s.swept}
+	for i, b := range s.blocks {
+		t.Lost += uint64(b.lost)
+		t.Unknown += uint64(b.unknown)
+		if b.stale {
+			t.Unswept += s.view.sequencesIn(s.first + Block(i))
+		}
+	}
+	return t
+}

@@ -1,0 +1,53 @@
+package watcher
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/stream"
+)
+
+func TestUserOfTheManual(t *testing.T) {
+	t.Parallel()
+	permissions := (&scene{t: t}).manual(`(?s)permissions: \{.*?\}`)
+	opts := &server.Options{JetStream: true}
+	err := opts.ProcessConfigString(`authorization { users: [{user: admin, password: a}, {user: watcher, password: right, ` + permissions + `}] }`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	address := sandbox.NATSServer(t, opts).Addr().String()
+	s := newSceneOn(t, sandbox.Database(t), "nats://admin:a@"+address, "OUTBOX")
+	proxy := s.proxy(address)
+	s.nats = stream.ConnConfig{URL: proxy.Addr(), User: "watcher", PasswordFile: filepath.Join(t.TempDir(), "password")}
+	setPassword := func(password string) { s.check(os.WriteFile(s.nats.PasswordFile, []byte(password), 0o600)) }
+	s.restart()
+
+	setPassword("wrong")
+	s.check(proxy.Refuse(t.Context(), true))
+	s.expectBlind("cannot connect to NATS")
+	s.expect(gauges{"dead_letters": 0})
+	s.check(proxy.Refuse(t.Context(), false))
+	if err := s.watcher.step(s.context()); !errors.Is(err, nats.ErrAuthorization) {
+		t.Fatalf("a start with a wrong password: %v", err)
+	}
+
+	setPassword("right")
+	s.lose(s.handle(600)[590:])
+	s.expectLost(10)
+	if err := s.watcher.broker.conn.LastError(); err != nil {
+		t.Errorf("the server has refused something: %v", err)
+	}
+	setPassword("wrong")
+	s.expectLost(10) // so it has kept its connection
+	proxy.Cut()
+	sandbox.WaitFor(t, sandbox.Patience, "the connection ends", func() (bool, error) { return s.watcher.broker.conn.IsClosed(), nil })
+	s.expectBlind("Authorization Violation")
+	setPassword("right")
+	s.expectLost(10)
+}

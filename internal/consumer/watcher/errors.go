@@ -1,0 +1,50 @@
+package watcher
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/servers"
+)
+
+var (
+	errNoInbox = errors.New("the database lacks a table of the inbox")
+	errStandby = errors.New("the consumer's database is a standby, where a late record looks like a lost one")
+	errChanged = errors.New("the database, the stream or a consumer has changed during the check, which will be repeated")
+	errRemoves = errors.New("the stream removes each message at its ack, so no effect can be checked")
+
+	errTimeSpent = errors.New("the pass has spent its time")
+)
+
+// explainRead adds the cause and a fix to an error of a query on the inbox's tables in the database at where.
+func explainRead(where string, err error) error {
+	if errors.Is(err, errStandby) {
+		return &finding.Error{Code: finding.WatcherBlind, Err: err, Fix: "give --inbox-url the primary, or all hosts"}
+	}
+	explained := servers.Explain("cannot read the inbox at "+where, err)
+	refusal, refused := errors.AsType[*pgconn.PgError](err)
+	if !refused {
+		return explained
+	}
+	explained.Code = finding.WatcherBlind
+	switch refusal.Code {
+	case "42P01": // undefined_table
+		explained.Err = errors.Join(errNoInbox, err)
+		explained.Fix = "give the database of the service that consumes, with --inbox-url\n" +
+			"the role needs the inbox's schema in its search_path, and the privilege to use that schema\n" +
+			"relay outbox ddl --inbox  # prints the statements that add missing tables"
+	case "42501": // insufficient_privilege, also for row-level security
+		explained.Fix = "give the role the watcher's grants, and BYPASSRLS if a table has row-level security"
+	}
+	return explained
+}
+
+func missingStreamError(name string, err error) error {
+	return &finding.Error{
+		Code: finding.WatcherBlind, Err: err, Text: fmt.Sprintf("stream %q does not exist", name),
+		Fix: "check --nats-url and --stream; if the stream is retired, delete its rows from inbox_consumers",
+	}
+}
