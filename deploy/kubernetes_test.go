@@ -215,11 +215,18 @@ func TestSetupJobRunsOnceForEachDeployment(t *testing.T) {
 
 func TestPrometheusRuleHasTheRules(t *testing.T) {
 	t.Parallel()
-	printed, err := exec.CommandContext(t.Context(), "sh", "prometheus/prometheusrule.sh").Output()
+	expectPrintedRules(t, "", "relay.rules.yml")
+	expectPrintedRules(t, "inbox", "inbox.rules.yml")
+	expectPrintedRules(t, "watch", "watch.rules.yml")
+}
+
+func expectPrintedRules(t *testing.T, argument, file string) {
+	t.Helper()
+	printed, err := exec.CommandContext(t.Context(), "sh", "-c", "sh prometheus/prometheusrule.sh "+argument).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	rules, err := os.ReadFile("prometheus/relay.rules.yml")
+	rules, err := os.ReadFile("prometheus/" + file)
 	if err != nil {
 		t.Fatal(err)
 	}

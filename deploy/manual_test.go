@@ -22,7 +22,7 @@ func TestKubectlBlocksCanBePasted(t *testing.T) {
 		}
 		manual += string(text)
 	}
-	startsJob := regexp.MustCompile(`kubectl (?:create job (\S+) --from=cronjob/(\S+)|apply -k .*)`)
+	startsJob := regexp.MustCompile(`kubectl (?:create job (\S+) --from=cronjob/(\S+)|apply -k \S+/kubernetes(?m:$))`)
 	started := 0
 	for _, block := range regexp.MustCompile("(?s)```.*?```").FindAllString(manual, -1) {
 		for _, start := range startsJob.FindAllStringSubmatch(block, -1) {

@@ -3,6 +3,7 @@ package deploy
 import (
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/prometheus/prometheus/promql"
@@ -75,6 +76,22 @@ func TestPanelsOfConsumersAndStream(t *testing.T) {
 		}
 		if !maps.Equal(got, want) {
 			t.Errorf("%s: %v, want %v", title, got, want)
+		}
+	}
+}
+
+// The watchers have a job of their own, so their panels must not depend on the choice of the relays' job.
+func TestPanelsOfTheWatcher(t *testing.T) {
+	t.Parallel()
+	const of = `{job="watch", stream="OUTBOX", consumer="shipping"} `
+	series := []string{
+		"inbox_lost_effects" + of + "3x40", "inbox_unknown_effects" + of + "1x40", "inbox_unchecked_messages" + of + "900x40",
+		`inbox_watcher_blind{job="watch", instance="a"} 1x40`,
+	}
+	for title, want := range map[string]float64{"Lost effects": 4, "Messages to sweep": 900, "Blind watchers": 1} {
+		p, got := firstQuery(t, title, series)
+		if len(got) != 1 || got[0].F != want || strings.Contains(p.Targets[0].Expr, "$job") {
+			t.Errorf("%s: %s gives %v, want %v", title, p.Targets[0].Expr, got, want)
 		}
 	}
 }

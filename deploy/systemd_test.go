@@ -23,6 +23,30 @@ func TestSystemd(t *testing.T) {
 			t.Errorf("no line %q", strings.TrimSpace(want))
 		}
 	}
+	verifyUnit(t, "relay.service", text)
+}
+
+func TestWatchersUnit(t *testing.T) {
+	t.Parallel()
+	relay, err := os.ReadFile("systemd/relay.service")
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile("systemd/relay-watch@.service")
+	if err != nil {
+		t.Fatal(err)
+	}
+	confinement := string(relay[strings.Index(string(relay), "\nCapabilityBoundingSet="):])
+	for _, want := range []string{confinement, "\nDynamicUser=yes\n", "\nEnvironmentFile=/etc/relay/watch-%i.env\n", "relay inbox watch\n"} {
+		if !strings.Contains(string(text), want) {
+			t.Errorf("the unit lacks %q", want)
+		}
+	}
+	verifyUnit(t, "relay-watch@shipping.service", text)
+}
+
+func verifyUnit(t *testing.T, name string, text []byte) {
+	t.Helper()
 	analyze, err := exec.LookPath("systemd-analyze")
 	if err != nil {
 		t.Skip("no systemd-analyze here")
@@ -31,7 +55,7 @@ func TestSystemd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	unit := filepath.Join(t.TempDir(), "relay.service")
+	unit := filepath.Join(t.TempDir(), name)
 	runnable := strings.Replace(string(text), "/usr/local/bin/relay", self, 1) // it must be there
 	if err := os.WriteFile(unit, []byte(runnable), 0o600); err != nil {
 		t.Fatal(err)

@@ -1,0 +1,16 @@
+# Runs relay inbox watch for one inbox: see docs/deploying.md. For another inbox, copy this folder and replace "shipping".
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+nameSuffix: -shipping
+labels:
+  - pairs: {app.kubernetes.io/instance: shipping}
+    includeSelectors: true
+    fields: [{kind: PodMonitor, path: spec/selector/matchLabels}]
+resources:
+  - watch.yaml
+  # With the Prometheus Operator, which ignores scrape annotations:
+  # - podmonitor.yaml
+images:
+  - name: relay
+    newName: ghcr.io/relay/relay
+    newTag: "CHANGE-ME" # such as v1.2.3; keep the quotes, or YAML may take a commit for a number
