@@ -60,7 +60,10 @@ func (m *market) judge(ctx context.Context, out io.Writer) error {
 	}
 	_, _ = io.WriteString(out, excuses.String())
 	wrong = append(wrong, m.verify(ctx))
-	return errors.Join(wrong...)
+	if err := errors.Join(wrong...); err != nil {
+		return err
+	}
+	return m.judgeWatcher(ctx, out)
 }
 
 func (m *market) awaitEffects(ctx context.Context) error {

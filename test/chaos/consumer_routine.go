@@ -63,6 +63,9 @@ func (m *market) doRoutine(ctx context.Context, opts options, out io.Writer) (er
 	if err := m.awaitConsumers(ctx); err != nil {
 		return err
 	}
+	if err := m.startWatcher(ctx); err != nil {
+		return err
+	}
 	writer.Go(func() {
 		if err := m.writeUnevenly(working, opts.rate, finished); err != nil {
 			stop(err)

@@ -42,6 +42,7 @@ type market struct {
 
 	relay    *sandbox.Process
 	services []*service
+	watcher  *inboxWatcher // nil with --lasting
 
 	log      *os.File     // of all children, and of the faults
 	diary    *slog.Logger // writes to log
@@ -81,6 +82,9 @@ func wreakConsumers(ctx context.Context, opts options, out io.Writer) (err error
 // doFaults writes events and causes faults for the given time, and then judges. The operator works until the verdict.
 func (m *market) doFaults(ctx context.Context, opts options, out io.Writer) error {
 	if err := m.awaitConsumers(ctx); err != nil {
+		return err
+	}
+	if err := m.startWatcher(ctx); err != nil {
 		return err
 	}
 	if err := m.refuseOneCommit(ctx); err != nil {
