@@ -226,6 +226,11 @@ func HolderPID(ctx context.Context, conn *pgx.Conn, name string) (pid int32, err
 // use.
 func where(conn *pgx.Conn, database string) string {
 	c := conn.Config()
+	if c.Connect2Options != nil { // pgx.Connect2 leaves the hosts out of the configuration
+		used := conn.PgConn().ConnectionInfo()
+		c.Host = used.Host
+		c.Port = used.Port
+	}
 	at := net.JoinHostPort(c.Host, strconv.Itoa(int(c.Port)))
 	for _, f := range c.Fallbacks {
 		if f.Host != c.Host || f.Port != c.Port {

@@ -2,6 +2,7 @@ package slot
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -28,7 +29,7 @@ type identification struct {
 // The answer is cached for each address until the server restarts. A failed replication connection is tried again after
 // a minute.
 func (s State) systemID(ctx context.Context, conn *pgx.Conn) (id string, err error) {
-	mayIdentify := s.CanReplicate && s.WALLevel == "logical"
+	mayIdentify := s.CanReplicate && s.WALLevel == "logical" && conn.Config().Connect2Options == nil
 	if !s.MayReadSystem && !mayIdentify {
 		return "", nil
 	}
@@ -53,8 +54,11 @@ func (s State) systemID(ctx context.Context, conn *pgx.Conn) (id string, err err
 }
 
 // IdentifySystem returns the system identifier over a replication connection, which it opens with the settings of an
-// ordinary one.
+// ordinary one. Those must come from ParseConfig, because pgx.Connect2 makes no replication connections.
 func IdentifySystem(ctx context.Context, base *pgconn.Config) (string, error) {
+	if base.RuntimeParams == nil {
+		return "", errors.New("a replication connection needs a configuration from pgx.ParseConfig")
+	}
 	config := base.Copy()
 	config.RuntimeParams["replication"] = "database"
 	conn, err := pgconn.ConnectConfig(ctx, config)
