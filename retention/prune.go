@@ -99,6 +99,9 @@ const lockTimeout = 2 * time.Second
 // Prune deletes old rows that are delivered. conn must not be in a transaction. If the slot, the publication or the
 // tables cannot be used, the error is a *finding.UnfitError. The result tells what was deleted, even after an error. An
 // error of one table does not keep Prune from the others.
+//
+// With a conn from pgx.Connect2 or pgxpool.New2, Prune works as for a role without REPLICATION: it does not read the
+// timeline history of a promoted server.
 func Prune(ctx context.Context, conn *pgx.Conn, cfg Config) (Result, error) {
 	state, err := slot.Inspect(ctx, conn, cfg.Slot)
 	if err != nil {

@@ -35,6 +35,9 @@ func (c *Comparison) readForks(ctx context.Context) error {
 		return nil
 	}
 	config := c.ledger.Conn.Config()
+	if config.Connect2Options != nil { // a caller of retention.Prune may have used pgx.Connect2, which cannot replicate
+		return nil
+	}
 	config.RuntimeParams["replication"] = "database"
 	config.AfterConnect = nil // no setting affects a replication command
 	conn, err := pgconn.ConnectConfig(ctx, &config.Config)
