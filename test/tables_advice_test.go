@@ -2,6 +2,7 @@ package test
 
 import (
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -30,6 +31,31 @@ func TestOtherTables_UnsentHeaders(t *testing.T) {
 	if fix, warned := n.fixes(0, "relay doctor")[finding.ColumnUnsent]; warned {
 		t.Errorf("all is sent, but doctor advises: %s", fix)
 	}
+}
+
+// Without the column type, a creation and a deletion would have the same message.
+func TestOtherTables_UnsentType(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	table := otherTable{
+		ddl:    `(id uuid PRIMARY KEY, topic text NOT NULL, type text, payload text)`,
+		values: `$id, 'a', 'Deleted', $body`, subject: "outbox.a", headers: map[string]string{"Type": "Deleted"},
+	}
+	ignored := newExistingOutbox(t, table)
+	says(t, "doctor", ignored.expect(3, "relay doctor --subject 'outbox.{type}'"), "column topic of public.outbox may name")
+	says(t, "setup", ignored.expect(0, "relay setup"), "column_unsent")
+	if text := ignored.expect(0, "relay setup") + ignored.expect(0, "relay doctor"); strings.Contains(text, "kind of event") {
+		t.Errorf("an existing set-up gets the warning:\n%s", text)
+	}
+
+	n := newExistingOutbox(t, table)
+	_, header, _ := strings.Cut(n.fixes(3, "relay doctor")[finding.ColumnUnsent], "--header ")
+	if text := n.expect(0, "relay setup --header "+strings.Replace(header, "NAME", "Type", 1)); strings.Contains(text, "column_unsent") {
+		t.Errorf("all is sent, but setup warns:\n%s", text)
+	}
+	n.write(1)
+	n.deliver()
+	n.expectEvents(1)
 }
 
 func TestOtherTables_NoLineWithoutPayload(t *testing.T) {

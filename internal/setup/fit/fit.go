@@ -84,6 +84,7 @@ func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, seen servers.
 		r.rows(s, trials[i], mayRemap)
 		r.age(ctx, cfg, s)
 		r.unsent(ctx, cfg, s)
+		r.unsentKinds(ctx, s)
 		r.largeObjects(ctx, cfg, s)
 		r.rowSecurity(s.Table, seen.Role)
 		r.moves(ctx, conn, cfg, s.Table)

@@ -95,6 +95,17 @@ func TestExamine(t *testing.T) {
 			rows: `VALUES (1, 'a', '', '{"a": 1}')`, flags: "payload=body headers=header_bag",
 		},
 		{name: "empty bag", ddl: `(id int, topic text, body text, header_bag text)`, flags: "payload=body", codes: "column_unsent"},
+		{
+			name: "type beside the topic", ddl: `(id int, topic text, type text, payload text)`,
+			rows: `VALUES (1, 'flags', 'Deleted', '')`, codes: "column_unsent",
+		},
+		{name: "type in an empty table", ddl: `(id int, topic text, type text, payload text)`, codes: "column_unsent"},
+		{name: "type that no row has", ddl: `(id int, topic text, type text, payload text)`, rows: `VALUES (1, 'a', NULL, '')`},
+		{name: "live type", live: true, ddl: `(id int, topic text, type text, payload text)`, rows: `VALUES (1, 'a', 'b', '')`},
+		{
+			name: "type beside a proposed topic", ddl: `(id int, event_type text, aggregate_type text, payload text)`,
+			flags: "topic=event_type", codes: "column_unsent",
+		},
 		{name: "ignored bag", ddl: `(id int, topic text, payload text, header_bag text)`, given: "headers=", live: true},
 		{
 			name: "unsent without a proposal", ddl: `(id int, topic text, payload text, extra json)`,

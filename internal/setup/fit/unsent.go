@@ -44,6 +44,33 @@ func (r *Report) unsent(ctx context.Context, cfg slot.Config, s *sample) {
 	}
 }
 
+// unsentKinds warns of each column that could name the kind of event, and that the layout does not send. Two events
+// that differ only in that column would have the same message. The column's name is the only evidence, so a set-up
+// that exists gets no warning.
+func (r *Report) unsentKinds(ctx context.Context, s *sample) {
+	if !r.Fresh || !s.has(r.Layout) {
+		return
+	}
+	// The topic is sent only if the subject or a header has it, and then it is required.
+	sent := r.Layout.Required()
+	for _, part := range outbox.OptionalColumns() {
+		sent = append(sent, r.Layout.Column(part))
+	}
+	for _, name := range outbox.Candidates(s.Types(), outbox.ColumnTopic) {
+		column := s.Column(name)
+		if slices.Contains(sent, name) || column.Generated {
+			continue
+		}
+		unused := s.rows > 0 && !s.filled(ctx, identifier(name))
+		if unused || s.documents(ctx, *column) { // unsent warns of documents
+			continue
+		}
+		fix := "if consumers need it, add --header " + quote.Shell("NAME={"+name+"}")
+		r.Findings.Add(finding.Warn, "unsent", finding.ColumnUnsent, fix,
+			"column %s of %s may name the kind of event, and relay does not send it", name, s.Name)
+	}
+}
+
 // headersFix advises to map a column as the headers. For a set-up that exists, it adds the command for the proposal,
 // which has that mapping.
 func (r *Report) headersFix(column string, mapped *proposal) string {
