@@ -43,9 +43,14 @@ func explain(err error) error {
 	case errors.Is(err, ErrStreamMissing):
 		e.Code = finding.StreamMissing
 		e.Fix = "create it (relay setup, with the settings that relay status prints), or check --stream and the account"
+	case offForAccount(err):
+		e.Code = finding.JetStreamOff
+		e.Fix = "enable it for this user's account (jetstream: enabled in its block of the configuration, or JetStream limits in its JWT)\n" +
+			"the system account cannot have JetStream; if another account has the stream, check the login and --js-api-prefix"
 	case errors.Is(err, ErrNoJetStream):
 		e.Code = finding.JetStreamOff
 		e.Fix = "enable it (nats-server -js, or jetstream {} in its configuration), " +
+			"also for this user's account (jetstream: enabled; the system account cannot have it), " +
 			"or check --js-domain and --js-api-prefix\n" + FullDiskFix
 	case errors.Is(err, ErrNoPermission):
 		e.Code = finding.NATSPermission
@@ -57,6 +62,14 @@ func explain(err error) error {
 		e.Fix = "check that a majority of the NATS servers runs, and read their logs\n" + FullDiskFix
 	}
 	return e
+}
+
+const errCodeOffForAccount = 10039
+
+// offForAccount reports whether a server has answered that the user's account has no JetStream.
+func offForAccount(err error) bool {
+	refusal, ok := errors.AsType[*APIError](err)
+	return ok && refusal.ErrCode == errCodeOffForAccount
 }
 
 // APIError is JetStream's refusal of a request.
@@ -73,7 +86,7 @@ func (e *APIError) Is(target error) bool {
 	switch e.ErrCode {
 	case 10059: // stream not found
 		return target == ErrStreamMissing
-	case 10039, 10076: // JetStream is not enabled for the account, or on the server
+	case errCodeOffForAccount, 10076: // JetStream is not enabled for the account, or on the server
 		return target == ErrNoJetStream
 	case 10008, 10009, 10118, 10194: // JetStream is unavailable or has no leader, or the stream is offline
 		return target == ErrStreamUnavailable
