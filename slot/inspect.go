@@ -152,6 +152,11 @@ func Inspect(ctx context.Context, conn *pgx.Conn, cfg Config) (State, error) {
 	if state.SystemID, err = state.systemID(ctx, conn); err != nil {
 		return State{}, fmt.Errorf("read the system identifier: %w", err)
 	}
+	if state.slotMayBeForgotten(cfg) {
+		if state.otherSlots, err = state.readOtherSlots(ctx, conn, cfg); err != nil {
+			return State{}, fmt.Errorf("read the records of the publications: %w", err)
+		}
+	}
 	if state.Publication != nil && !state.Publication.OlderThanSlot {
 		state.Publication.OlderThanSlot = state.createdInOrder(cfg)
 	}

@@ -152,7 +152,8 @@ func (j *judge) missingSlot(fix string) {
 	if _, existed := j.Begin(j.cfg); existed && j.Provider == "" {
 		hint = " (a failover can lose it, and Patroni drops it unless ignore_slots or slots lists it)"
 	}
-	if j.Publication != nil && j.Fresh(j.cfg) { // it may be all that is left of an earlier set-up
+	misnamed := j.NameAdvice(j.cfg) != ""
+	if j.Publication != nil && j.Fresh(j.cfg) && !misnamed { // it may be all that is left of an earlier set-up
 		fix += "\n" + j.cfg.repair() + "  # instead, if a relay has used this publication before"
 	}
 	j.addSlot(finding.Fail, finding.SlotMissing, fix, "does not exist%s", hint)

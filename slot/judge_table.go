@@ -138,6 +138,9 @@ func (j *judge) addTable(about string, level finding.Level, code finding.Code, f
 
 // missingTableFix returns the fix for a table that does not exist.
 func (j *judge) missingTableFix() string {
+	if fix := rightName(j.cfg, j.otherSlots); fix != "" { // the set-up of that slot names the table
+		return fix
+	}
 	if len(j.cfg.Tables) == 1 && j.otherTable() != "" {
 		return "" // --table is probably wrong, as the finding's text says
 	}

@@ -53,24 +53,32 @@ func (s State) JudgeNames(ctx context.Context, conn *pgx.Conn, cfg Config) error
 
 // NameAdvice returns the fix for a forgotten or misspelt --slot: the tables are set up, but with another slot, and
 // nothing records one of this name that this database can use. If all recorded slots belong to other databases, this
-// database is a copy, and the fix gives it a slot of its own. Otherwise the result is empty.
+// database is a copy, and the fix gives it a slot of its own. If the slot has the default name and none of the tables
+// exists, the fix names the slots that the database is set up with. Otherwise the result is empty.
 func (s State) NameAdvice(cfg Config) string {
-	if s.ownSlot() || s.ServedSince(cfg).IsZero() {
+	if s.ownSlot() {
 		return ""
+	}
+	if s.ServedSince(cfg).IsZero() {
+		return rightName(cfg, s.otherSlots)
 	}
 	usable, foreign := s.recordedSlots(s.Publication.record())
-	switch {
-	case slices.Contains(usable, cfg.Slot):
-		return ""
-	case len(usable) > 0:
-		for i, name := range usable {
-			usable[i] = quote.Shell(name)
-		}
-		return "give the right name: --slot " + strings.Join(usable, " or --slot ")
-	case len(foreign) > 0:
+	if len(usable) == 0 && len(foreign) > 0 {
 		return s.copyAdvice(cfg, foreign[0])
 	}
-	return ""
+	return rightName(cfg, usable)
+}
+
+// rightName returns the advice to use one of the recorded slots. It is empty if there is none, or if cfg has one.
+func rightName(cfg Config, recorded []string) string {
+	if len(recorded) == 0 || slices.Contains(recorded, cfg.Slot) {
+		return ""
+	}
+	flags := make([]string, len(recorded))
+	for i, name := range recorded {
+		flags[i] = "--slot " + quote.Shell(name)
+	}
+	return "give the right name: " + strings.Join(flags, " or ")
 }
 
 // recordedSlots returns the sorted names of a record's slots: those that this database can use, and those that belong

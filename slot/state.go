@@ -64,6 +64,7 @@ type State struct {
 	Snapshot *Snapshot       `json:"snapshot"`
 
 	foreignSlots map[string]string // the database of each logical slot that is not of this one, by the slot's name
+	otherSlots   []string          // that this database is set up with, if --slot may be forgotten; see names_forgotten.go
 
 	// joining is set on the first inspection of Create and Replace, which are about to publish the tables that wait.
 	// These then count as served.

@@ -49,3 +49,12 @@ func (o Observation) Reinspect(ctx context.Context, conn *pgx.Conn, cfg slot.Con
 	s.RepairedAt = o.RepairedAt
 	return Observation{s}, err
 }
+
+// ForgottenSlot returns the fix for tables that only seem to await their first set-up, because --slot is forgotten.
+// Otherwise it is empty.
+func (o Observation) ForgottenSlot(cfg slot.Config) string {
+	if !o.Fresh(cfg) {
+		return ""
+	}
+	return o.NameAdvice(cfg)
+}

@@ -46,6 +46,42 @@ func TestSecondServiceGetsItsOwnStream(t *testing.T) {
 	first.ExpectIDs([]string{seedID})
 }
 
+// Without --slot, the stored set-up is not found either, so a command looks for the default table.
+func TestForgottenSlotWithATableOfItsOwn(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, flags := range map[string]string{"default names": "", "own names": " --publication booking --stream BOOKING --subject booking.{topic}"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			broker, err := sandbox.StartNATS(t.Context(), sandbox.NATSConfig{})
+			sandbox.Require(t, err)
+			t.Cleanup(func() { _ = broker.Close() })
+			pg, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{}) // where the default slot is free
+			sandbox.Require(t, err)
+			t.Cleanup(func() { _ = pg.Close() })
+			w := harness.New(t, harness.Config{
+				Postgres: pg, NoSlot: true, NATSURL: broker.URL(), NATSAddr: broker.Addr(), DDL: []string{"CREATE SCHEMA booking"},
+			})
+			s := &shop{World: w, t: t, url: w.Database}
+			s.do("setup --table booking.outbox"+flags, 0, "")
+			rightName := "--slot " + s.Slot
+			advice := "give the right name: " + rightName
+
+			s.Slot = ""
+			for line, code := range map[string]int{"run": 5, "run --on-slot-lost repair": 5, "status": 3, "doctor": 3} {
+				lacks(t, s.do(line, code, advice), "relay setup", "relay repair")
+			}
+			s.paste("relay doctor "+rightName, 0, "booking.outbox")
+			lacks(t, s.do("doctor --slot second", 3, "relay setup"), advice)
+			s.login("REPLICATION")
+			s.do("setup", 1, advice)
+			s.url = w.Database
+			s.do("setup", 0, advice) // a second set-up may be meant
+			lacks(t, s.do("setup", 0, ""), advice)
+		})
+	}
+}
+
 func TestSetupLeavesOnlyWhatRunRepairs(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -33,6 +33,10 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 		if established && !p.ChangeSetup {
 			return nil
 		}
+		if fix := seen.ForgottenSlot(p.Slot); fix != "" {
+			p.Log.Warn("this database is set up with another slot, and setup is about to add a second set-up",
+				"code", finding.SlotMissing, "slot", p.Slot.Slot, "fix", fix)
+		}
 		report := fit.Examine(ctx, conn, p.Slot, seen)
 		all := append(report.Amend(state.JudgeOutbox(p.Slot)), report.Findings...)
 		aboutColumns := slices.DeleteFunc(all, func(f finding.Finding) bool { return f.About != "columns" })

@@ -51,7 +51,10 @@ func (s *shop) start(line string) *command {
 	ctx, cancel := context.WithTimeout(sandbox.Patient(s.t), sandbox.Stretch(3*harness.Limit))
 	code := make(chan int, 1)
 	c := &command{t: s.t, cancel: cancel, wait: sync.OnceValue(func() int { return <-code })}
-	env := []string{"DATABASE_URL=" + s.url, "NATS_URL=" + s.NC.Opts.Servers[0], "RELAY_SLOT=" + s.Slot, "RELAY_LISTEN=", "RELAY_RELAY="}
+	env := []string{"DATABASE_URL=" + s.url, "NATS_URL=" + s.NC.Opts.Servers[0], "RELAY_LISTEN=", "RELAY_RELAY="}
+	if s.Slot != "" {
+		env = append(env, "RELAY_SLOT="+s.Slot)
+	}
 	env = append(env, "RELAY_SESSION_TIMEOUT=1m") // a new leader has a sixth of it to store its set-up
 	go func() { code <- app.Run(ctx, strings.Fields("relay "+line), c, c, env) }()
 	s.t.Cleanup(func() {

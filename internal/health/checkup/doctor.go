@@ -100,6 +100,7 @@ func (r *DoctorReport) addPostgres(ctx context.Context, s *inspection, pg *Postg
 	repair = append(repair, s.checkRepairPath(ctx, !o.Leader.NoSweep)...)
 	pg.RepairsFailover = heals && o.Leader.RepairLostSlot
 
+	r.fixes.Setup = s.seen.ForgottenSlot(s.Slot) // then the stream only seems to be missing, too
 	tables := r.checkTables(ctx, s, pg, nats, o)
 	r.add(onPostgres, s.withFailedRepair(tables)...)
 	r.add(onPostgres, s.checkPartitions(ctx, o)...)

@@ -25,7 +25,9 @@ func (q StatusQuery) judge(a *answers) *StatusReport {
 		PostgresErr: a.stateErr, Stream: a.view, StreamErr: cmp.Or(a.dialErr, streamErr),
 		Subject: q.Subject.String(), Fence: q.Fence, StallLimit: q.Limits.Consumer,
 	}
+	rightSlot := ""
 	if a.stateErr == nil {
+		rightSlot = a.seen.ForgottenSlot(q.Slot)
 		r.Audit = a.latestAudit()
 		r.Sweep = a.sweep
 		facts.Catalog = a.postgresFindings(q.Slot)
@@ -35,15 +37,16 @@ func (q StatusQuery) judge(a *answers) *StatusReport {
 	if a.view != nil {
 		r.addStream(a.view, a.accepted)
 	}
-	q.conclude(r, facts)
+	q.conclude(r, facts, rightSlot)
 	return r
 }
 
 // conclude adds the faults among the facts to the report's reasons, orders all by their causes, completes their fixes,
-// and sets the verdict.
-func (q StatusQuery) conclude(r *StatusReport, facts diagnosis.Facts) {
+// and sets the verdict. rightSlot is the fix for a forgotten --slot, or empty. It replaces each relay setup, because
+// the stream then only seems to be missing, too.
+func (q StatusQuery) conclude(r *StatusReport, facts diagnosis.Facts, rightSlot string) {
 	r.Reasons = diagnosis.Diagnose(append(facts.Faults(), r.Reasons...))
-	fixes := human.Fixes{Complete: q.Typed}
+	fixes := human.Fixes{Complete: q.Typed, Setup: rightSlot}
 	for i := range r.Reasons {
 		r.Reasons[i].Fix = fixes.Of(r.Reasons[i].Fix)
 	}
