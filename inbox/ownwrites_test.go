@@ -224,11 +224,19 @@ func TestDeadLetterAfterAHandlersCommitIsWrittenAgain(t *testing.T) {
 func TestDeadLetterAfterAHandlersCommitOutlastsItsContext(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
+	// As in a real stop, the runner ends too. Otherwise a question that fails with ctx would be repeated for ever.
+	endWith := func(ctx context.Context, ending chan struct{}) { context.AfterFunc(ctx, func() { close(ending) }) }
 	for i, attempt := range []func(context.Context, *service){
-		func(ctx context.Context, s *service) { _ = s.newHeldServer().process(ctx, []*delivery{m.event(0, 1)}) },
+		func(ctx context.Context, s *service) {
+			r := s.newHeldServer()
+			endWith(ctx, r.ending)
+			_ = r.process(ctx, []*delivery{m.event(0, 1)})
+		},
 		func(ctx context.Context, s *service) {
 			m.must(AskRetry(ctx, m.pool, m.name, "e0"))
-			s.newRetrier().retryOne(ctx, request{ID: "e0"})
+			r := s.newRetrier()
+			endWith(ctx, r.ending)
+			r.retryOne(ctx, request{ID: "e0"})
 		},
 		func(ctx context.Context, s *service) { _ = Retry(ctx, m.pool, m.name, "e0", s.Handle) },
 	} {

@@ -193,7 +193,7 @@ func TestRowThatCommitsDuringTheDropStays(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.LongExcept(t, "beside a default partition")
+			sandbox.LongExcept(t, "beside a default partition", "in place of another")
 			s := oldPartition(t, c.ddl)
 			s.Exec(c.leave)
 			s.pruneBeside(c.writer)

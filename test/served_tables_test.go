@@ -87,6 +87,23 @@ func TestTableJoinsBesideLeader(t *testing.T) {
 	}
 }
 
+// Before that first row, only the leader's warning tells that it is going to stop.
+func TestLeaderWarnsOfUnlistedTable(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := besideBilling(t, "")
+	leader := w.Start()
+	leads(t, leader)
+	w.MustDo("slot", "create", withBilling)
+	leader.WaitLog("table_unlisted")
+	write(w, "orders", 1)
+	w.ExpectIDs(eventIDs(1, 1))
+	stopped(t, leader)
+	if lines(leader.Log(), "WARN", "table_unlisted", "--table billing.outbox") != 1 {
+		t.Error("want one warning, with the flag for the table")
+	}
+}
+
 // The catalogue no longer shows the table under the name that the slot knows, and its row is still in the WAL.
 func TestPendingRowOfUnlistedTable(t *testing.T) {
 	t.Parallel()

@@ -15,7 +15,6 @@ import (
 // that it had queued. It then decodes the rest of the transaction with an outdated catalog.
 func TestStreaming_OutdatedCatalog(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
 	const event = `INSERT INTO outbox VALUES ('00000000-0000-7000-8000-000000000001', `
 	for name, c := range map[string]struct{ beside, after, header string }{
 		"error":         {`TRUNCATE spare`, `INSERT INTO spare (id) VALUES (NULL); ` + event + `'a', '1')`, ""},
@@ -24,6 +23,7 @@ func TestStreaming_OutdatedCatalog(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			sandbox.LongExcept(t, "skipped event")
 			w := harness.New(t, harness.Config{Postgres: streamingPostgres(t, sandbox.PG(t).Major()), Stream: window100ms, DDL: []string{
 				`CREATE TABLE outbox (id uuid, topic text, payload jsonb) PARTITION BY LIST (topic)`,
 				`CREATE TABLE outbox_a PARTITION OF outbox FOR VALUES IN ('a')`,
