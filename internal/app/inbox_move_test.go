@@ -222,11 +222,13 @@ func TestMoveAHandlerByTheManual(t *testing.T) {
 				FROM generate_series(1, 3000) n, (VALUES ('recent', '10 days'), ('old', '12 days')) v (kind, age) ORDER BY n`)
 			m.exec(`INSERT INTO inbox_horizons VALUES ('shipping', now() - interval '13 days')`)
 
+			watcher := m.startWatcher("--listen=127.0.0.1:0")
 			m.moveUnderWrites()
 			wanted := m.count(`outbox WHERE id NOT IN (TABLE unwanted)`)
 			m.await(fmt.Sprintf(`count(DISTINCT event_id) >= %d FROM effects`, wanted))
 			m.awaitAcks("shipping", "refunds")
 			m.expectOnce(wanted)
+			watcher.expectNoLoss("refunds")
 			if n := m.count(`effects WHERE event_id IN (SELECT id::text FROM unwanted)`); n > 0 {
 				t.Errorf("%d events from before the start have an effect", n)
 			}

@@ -87,7 +87,10 @@ func TestReplayOfTheManual(t *testing.T) {
 	stop()
 
 	none := func(inbox.Message) bool { return false }
+	watcher := b.startWatcher("--listen=127.0.0.1:0")
+	watcher.expectNoLoss("billing")
 	b.prepareReplay()
+	watcher.awaitSeries(`inbox_missing_consumers.* 1`)
 	b.project("billing", "effects", none)
 	b.expect("", exitOK, effectCounts{effects.Handled: 9})
 	b.must("inbox retry --consumer billing --all")
@@ -97,6 +100,7 @@ func TestReplayOfTheManual(t *testing.T) {
 	b.project("billing_2", "effects_2", none)
 	b.await(`count(*) = 9 AND count(DISTINCT event_id) = 9 FROM effects_2`)
 	b.expectOnce(9)
+	watcher.expectNoLoss("billing_2")
 }
 
 // JetStream counts a message that expires after its delivery as acked, so only the consumer can tell verify of it.

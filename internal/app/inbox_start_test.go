@@ -128,6 +128,8 @@ func TestVerifyJudgesFromTheRecordedStart(t *testing.T) {
 
 	b.exec(threeEvents)
 	b.awaitStored(6)
+	watcher := b.startWatcher("--listen=127.0.0.1:0")
+	watcher.expectNoLoss(b.name)
 	b.check(b.js().DeleteConsumer(t.Context(), b.stream, b.name))
 	b.exec(b.statementOf("operating-consumers.md", "DELETE FROM inbox_consumers"))
 	b.serveNew(w.database)
@@ -135,6 +137,7 @@ func TestVerifyJudgesFromTheRecordedStart(t *testing.T) {
 	b.awaitStored(9)
 	b.expect("", exitOK, effectCounts{effects.Handled: 3})
 	b.expectOnce(6)
+	watcher.expectNoLoss(b.name)
 	if n := b.unjudged().Consumers[0].BeforeStart; n != 6 {
 		t.Errorf("before_start is %d, want 6", n)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/sandbox"
 )
 
@@ -93,7 +94,9 @@ type background struct {
 // start runs a command until its stop is called.
 func (w *world) start(args ...string) *background {
 	w.t.Helper()
-	ctx, cancel := context.WithCancelCause(sandbox.Patient(w.t))
+	patient := sandbox.PatientLimits()
+	patient.WatchPause = 50 * time.Millisecond
+	ctx, cancel := context.WithCancelCause(limits.With(w.t.Context(), patient))
 	b := &background{out: &syncBuffer{}, log: &syncBuffer{}}
 	ended := make(chan int, 1)
 	go func() { ended <- Run(ctx, append([]string{"relay"}, args...), b.out, b.log, w.env) }()

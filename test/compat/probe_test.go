@@ -117,6 +117,7 @@ func (p *prober) leading() {
 	p.do("of an event that is not dead", "inbox discard", "--event="+stored)
 	p.do("with a consumer", "verify", "--json", "--effects")
 	p.do("", "inbox redeliver", "--json")
+	p.watcher()
 	p.do("", "verify", "--json")
 	p.do("", "repair", "--json", "--yes")
 	p.do("", "outbox prune", "--json", "--older-than=24h")
@@ -148,6 +149,27 @@ func (p *prober) stopped() {
 	p.do("", "slot drop", "--json")
 	log := strings.TrimSpace(p.do("without a slot", "run", "--listen=", "--log-format=json"))
 	p.found.addJSON(p.t, "keys of the last log line", log[strings.LastIndex(log, "\n")+1:])
+}
+
+func (p *prober) watcher() {
+	if p.found["flags of inbox watch"] == nil {
+		return
+	}
+	p.Exec(`INSERT INTO inbox_consumers VALUES ($1, 'shipping', 'shipping')`, p.StreamName)
+	watcher := p.StartProgram(p.binary, "inbox", "watch", "--listen=127.0.0.1:0", "--inbox-url="+p.Database)
+	watcher.WaitLog("url=http://")
+	url := regexp.MustCompile(`url=(http://\S+)`).FindStringSubmatch(watcher.Log())[1]
+	var metrics string
+	sandbox.WaitFor(p.t, harness.Limit, "the watcher's first round", func() (bool, error) {
+		_, metrics = p.get(url + "/metrics")
+		return strings.Contains(metrics, "inbox_lost_effects"), nil
+	})
+	for _, series := range regexp.MustCompile(`(?m)^(inbox_\w+)\{.*\}`).FindAllStringSubmatch(metrics, -1) {
+		p.found.add("labels of "+series[1], regexp.MustCompile(`\w+=`).FindAllString(series[0], -1)...)
+	}
+	media, _ := p.get(url + "/livez")
+	p.found.add("routes of inbox watch", "/livez="+media)
+	p.found.add("exit code of inbox watch after SIGTERM", strconv.Itoa(watcher.Terminate()))
 }
 
 func (p *prober) routes(url string) {

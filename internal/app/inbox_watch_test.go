@@ -1,0 +1,121 @@
+package app
+
+import (
+	"encoding/json"
+	"net/url"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/consumer/effects"
+	"github.com/relay/relay/internal/sandbox"
+)
+
+// watching is a running relay inbox watch.
+type watching struct {
+	*background
+	t   *testing.T
+	url string
+}
+
+func (w *world) startWatcher(flags ...string) *watching {
+	w.t.Helper()
+	b := w.start(append([]string{"inbox", "watch", "--log-format=json"}, flags...)...)
+	b.waitFor(w.t, b.log, `"url":`)
+	return &watching{background: b, t: w.t, url: regexp.MustCompile(`"url":"(.*?)"`).FindStringSubmatch(b.log.String())[1]}
+}
+
+func (w *watching) metrics() string {
+	w.t.Helper()
+	return fetch(w.t, w.url+"/metrics")
+}
+
+func (w *watching) awaitSeries(pattern string) {
+	w.t.Helper()
+	sandbox.WaitFor(w.t, time.Minute, pattern, func() (bool, error) {
+		body := w.metrics()
+		return regexp.MustCompile(`(?m)^` + pattern + `$`).MatchString(body), textError(body + w.log.String())
+	})
+}
+
+// expectNoLoss waits for a complete check of a service that begins after the call. No round may have counted a loss.
+func (w *watching) expectNoLoss(service string) {
+	w.t.Helper()
+	of := `\{consumer="` + service + `".*`
+	checked := regexp.MustCompile(`inbox_checked_timestamp_seconds` + of)
+	rounds := map[string]bool{}
+	sandbox.WaitFor(w.t, time.Minute, "a whole round has passed", func() (bool, error) {
+		if series := checked.FindString(w.metrics()); series != "" {
+			rounds[series] = true
+		}
+		return len(rounds) > 2, textError(w.log.String())
+	})
+	w.awaitSeries(`inbox_unchecked_messages` + of + ` 0`)
+	omits(w.t, result{stderr: w.log.String()}, "effects_lost")
+}
+
+func TestWatcherLeadsFromALossToItsCure(t *testing.T) {
+	t.Parallel()
+	b := newBilling(newWorld(t), sandbox.Database(t), inbox.ConsumerConfig("billing"))
+	b.name = `it's $billing`
+	b.startRelay()
+	b.serve("")
+	b.exec(threeEvents)
+	b.expect("", exitOK, effectCounts{effects.Handled: 3})
+	watcher := b.startWatcher("--listen=127.0.0.1:0")
+	watcher.waitFor(t, watcher.log, "checked: no effect is lost")
+
+	_, err := b.pool.Exec(t.Context(), `DELETE FROM processed_events; DELETE FROM effects`)
+	b.check(err)
+	watcher.awaitSeries(`inbox_lost_effects.* 3`)
+	var warning struct{ Fix string }
+	b.check(json.Unmarshal([]byte(regexp.MustCompile(`.*effects_lost.*`).FindString(watcher.log.String())), &warning))
+	_, command, _ := strings.Cut(warning.Fix, "\n")
+	verified := relay(t, b.env, "", shellArguments(t, "CONSUMER_DATABASE_URL='"+b.pool.Config().ConnString()+"'; "+command)...)
+	paste(t, b.env, printed(t, verified, "relay inbox redeliver"))
+	watcher.awaitSeries(`inbox_lost_effects.* 0`)
+	b.expect("", exitOK, effectCounts{effects.Handled: 3})
+	b.expectOnce(3)
+	if code := watcher.stop(); code != exitOK {
+		t.Errorf("exit %d: %s", code, watcher.log)
+	}
+	omits(t, result{stderr: watcher.log.String()}, "watcher_blind", sandbox.PG(t).Password())
+}
+
+func TestWatcherIgnoresTheVariablesOfOtherCommands(t *testing.T) {
+	t.Parallel()
+	b := newBilling(newWorld(t), sandbox.Database(t), inbox.ConsumerConfig("billing"))
+	b.serve("")
+	producer, err := url.Parse(b.database)
+	b.check(err)
+	proxy, err := sandbox.StartProxy(t.Context(), producer.Host)
+	b.check(err)
+	t.Cleanup(func() { _ = proxy.Close() })
+	var asked atomic.Bool
+	proxy.OnPg(func(sandbox.PgMessage) sandbox.Action {
+		asked.Store(true)
+		return sandbox.Forward
+	})
+	producer.Host = proxy.Addr()
+	b.env = append(b.without("RELAY_STREAM"), "DATABASE_URL="+producer.String(),
+		"RELAY_LISTEN=no address", "RELAY_CONSUMER=other", "RELAY_INBOX_WATCH_LISTEN=127.0.0.1:0")
+	b.startWatcher().expectNoLoss("billing")
+	if asked.Load() {
+		t.Error("the watcher has connected to the producer's database")
+	}
+}
+
+func TestWatcherRefusesADatabaseWithoutAnInbox(t *testing.T) {
+	t.Parallel()
+	env := []string{"RELAY_INBOX_URL=" + sandbox.Database(t), "NATS_URL=" + sandbox.JetStream(t).URL()}
+	for format, want := range map[string]string{"text": "relay: cannot read the inbox", "json": `"exit_code":1`} {
+		got := relay(t, env, "inbox watch --listen= --log-format="+format)
+		shows(t, got, want, "processed_events", "search_path")
+		if got.code != exitFailed {
+			t.Errorf("%+v", got)
+		}
+	}
+}
