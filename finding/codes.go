@@ -99,7 +99,7 @@ const (
 	TimeMissing      Code = "time_missing"        // no mapped column tells a row's age
 	ColumnGenerated  Code = "column_generated"    // the column is generated and not published
 	ColumnNullable   Code = "column_nullable"     // a row could lack what every event must have
-	ColumnUnsent     Code = "column_unsent"       // the flags leave out a column with documents or headers
+	ColumnUnsent     Code = "column_unsent"       // the flags leave out a column with documents, headers or the kind of event
 	ColumnType       Code = "column_type"         // the column's type makes a message that nobody expects
 	IDNotUUID        Code = "id_not_uuid"         // ids come from a sequence, which can start again
 	IDNotUnique      Code = "id_not_unique"       // nothing keeps an id from being used twice

@@ -19,6 +19,9 @@ const claim = `INSERT INTO processed_events (consumer, event_id) VALUES ($1, $2)
 // error roll back: then the event is not processed. An empty consumer or event id is an error: nothing could tell the
 // second delivery from the first.
 //
+// If synchronous_commit is off, run SET LOCAL synchronous_commit = local in the transaction, or a crash of PostgreSQL
+// can lose an effect after its ack.
+//
 // While another transaction processes the same event, Once waits for its end. Under REPEATABLE READ and SERIALIZABLE
 // the server may refuse instead (SQLSTATE 40001): roll back and try again.
 func Once(
@@ -34,7 +37,8 @@ func Once(
 	return first, err
 }
 
-// OnceSQL is Once for database/sql, with any driver of PostgreSQL.
+// OnceSQL is Once for database/sql, with any driver of PostgreSQL. Its transaction, too, must not commit with
+// synchronous_commit = off.
 func OnceSQL(
 	ctx context.Context, tx *sql.Tx, consumer, eventID string, effect func(context.Context, *sql.Tx) error,
 ) (first bool, err error) {
