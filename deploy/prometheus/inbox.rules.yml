@@ -1,5 +1,5 @@
-# For services that consume with package inbox. The gauges come from the query in inbox.queries.yml, or from
-# examples/integrations/metrics.go. Without them these rules are silent; docs/operating-consumers.md has a rule for that.
+# For services that consume with package inbox. The gauges come from relay inbox watch, the query in inbox.queries.yml, or
+# examples/integrations/metrics.go. Without them these rules are silent; docs/reference/alerts.md has a rule for that.
 groups:
   - name: inbox
     rules:

@@ -30,7 +30,7 @@ func (b *Balance) Basis() string {
 	var basis strings.Builder
 	fmt.Fprintf(&basis, "%q", b.names)
 	for _, d := range b.readers {
-		// The servers of a cluster report slightly different times of creation.
+		// The servers of a cluster can report slightly different times of creation. Rarely, that costs a sweep.
 		fmt.Fprintf(&basis, " %q %d %q", d.Name, d.Created().Unix(), d.Subjects())
 		for _, f := range d.filters.recorded {
 			fmt.Fprintf(&basis, " %q", f.Subjects)

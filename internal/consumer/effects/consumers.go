@@ -19,6 +19,8 @@ func consumersOf(ctx context.Context, reader *stream.Reader, db *Database, o Opt
 		return nil, err
 	}
 	slices.SortFunc(all, func(a, b stream.Consumer) int { return cmp.Compare(a.Name, b.Name) })
+	// Two pages of the list can have the same consumer.
+	all = slices.CompactFunc(all, func(a, b stream.Consumer) bool { return a.Name == b.Name })
 	report := &Report{}
 	for _, c := range all {
 		if err := report.place(ctx, db, c, o, reader.Stream.FirstSeq); err != nil {

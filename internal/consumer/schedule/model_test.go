@@ -239,7 +239,7 @@ func TestCureShowsInTwoRoundsDuringASweep(t *testing.T) {
 	}
 	m.redeliver()
 	m.round(unlimited, 0)
-	if got := m.round(unlimited, 0); got.Lost != 0 || got.Unswept == 0 || !got.Swept {
+	if got := m.round(unlimited, 0); got.Lost != 0 || got.Unchecked == 0 || !got.Swept {
 		t.Errorf("%+v, want no loss, in the middle of a later sweep", got)
 	}
 }
@@ -252,6 +252,44 @@ func TestFirstRoundReachesTheLastAckOfAServiceThatIsBehind(t *testing.T) {
 	m.schedule = &Service{}
 	if got := m.round(unlimited, 1); got.Lost != 1 || got.Swept {
 		t.Errorf("%+v, want one loss, before the end of the first sweep", got)
+	}
+}
+
+func TestFailoverOfAServiceThatIsBehindNeedsNoSweep(t *testing.T) {
+	t.Parallel()
+	m := swept(2000)
+	m.publish(50_000)
+	m.settle()
+	m.consume("a", 3000, false)
+	m.loseCommits(80)
+	m.server++
+	m.consume("a", 3000, false)
+	if got := m.round(unlimited, 0); got.Lost != 80 {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestJumpOfAnAckLeavesMostToTheSweep(t *testing.T) {
+	t.Parallel()
+	var s Service
+	for _, acked := range []uint64{0, 10 * aheadOfSweep} {
+		s.Begin(View{Basis: "same", First: 1, Last: 10 * aheadOfSweep, Acked: map[string]uint64{"a": acked}}, false)
+	}
+	if due := len(s.Pending(Due, unlimited)); due != aheadOfSweep/BlockSize+1 {
+		t.Errorf("%d blocks are due", due)
+	}
+}
+
+func TestMessagesThatReturnToTheStreamAreCompared(t *testing.T) {
+	t.Parallel()
+	m := swept(3000)
+	m.first = 2000
+	m.loseCommits(5)
+	m.messages[1].commit = 0
+	m.settle()
+	m.first = 1
+	if got := m.round(0, unlimited); got.Lost != 6 {
+		t.Errorf("%+v", got)
 	}
 }
 
@@ -297,7 +335,7 @@ func TestFurtherLossesBeginNoSweep(t *testing.T) {
 	for _, wantSweep := range []bool{true, false} {
 		m.publish(100)
 		m.consume("a", 100, true)
-		if got := m.round(unlimited, 0); (got.Unswept > 0) != wantSweep {
+		if got := m.round(unlimited, 0); (got.Unchecked > 0) != wantSweep {
 			t.Errorf("%+v, want a sweep: %t", got, wantSweep)
 		}
 		m.settle()

@@ -55,15 +55,28 @@ func (s *Service) Begin(v View, wentBack bool) {
 	s.markNextFaulty()
 	if wentBack || v.Basis != earlier.Basis {
 		s.beginSweep()
-		for _, acked := range v.Acked { // a sweep can take hours to reach the last ack of a service that is behind
-			s.mark(BlockOf(min(acked, v.Last)))
-		}
-		return
+	} else {
+		s.markAfter(earlier.Last, v.Last, func(state) bool { return true })
 	}
-	s.markAfter(earlier.Last, v.Last, func(state) bool { return true })
 	for durable, acked := range v.Acked {
-		s.markAfter(earlier.Acked[durable], acked, func(b state) bool { return b.unacked || b.stale })
+		before, known := earlier.Acked[durable]
+		if !known {
+			before = acked - min(acked, 1)
+		}
+		s.markAcks(before, acked)
 	}
+}
+
+// aheadOfSweep bounds the newly acked sequences that do not wait for the sweep. The ack of a consumer with a narrow
+// filter can cross the whole stream at once.
+const aheadOfSweep = 250_000
+
+// markAcks marks the blocks that a consumer's ack has passed. That includes the newest stale ones, because a sweep can
+// take hours to reach a consumer that is behind.
+func (s *Service) markAcks(before, acked uint64) {
+	s.markAfter(before, acked, func(b state) bool { return b.unacked && !b.stale })
+	recent := acked - min(acked, aheadOfSweep)
+	s.markAfter(max(before, recent), acked, func(b state) bool { return b.stale })
 }
 
 // fitToStream drops the blocks that have left the stream, and adds the new ones.
@@ -73,15 +86,16 @@ func (s *Service) fitToStream() {
 		return
 	}
 	first := BlockOf(s.view.First)
-	blocks := make([]state, BlockOf(s.view.Last)-first+1)
-	for i := range blocks {
-		number := first + Block(i)
-		if known := s.at(number); known != nil {
-			blocks[i] = *known
-		}
+	wanted := int(BlockOf(s.view.Last)-first) + 1
+	if first >= s.first {
+		s.blocks = slices.Delete(s.blocks, 0, min(int(first-s.first), len(s.blocks)))
+	} else { // the stream was restored, or its new leader has expired less
+		returned := slices.Repeat([]state{{stale: true}}, min(int(s.first-first), wanted))
+		s.blocks = append(returned, s.blocks...)
 	}
 	s.first = first
-	s.blocks = blocks
+	s.blocks = s.blocks[:min(wanted, len(s.blocks))]
+	s.blocks = append(s.blocks, make([]state, wanted-len(s.blocks))...)
 }
 
 // at returns the state of a block, or nil if that is outside the stream.
@@ -203,7 +217,7 @@ func (s *Service) Record(tallies []Tally) {
 // Totals is what is known of a service in the whole stream.
 type Totals struct {
 	Lost, Unknown uint64
-	Unswept       uint64 // sequences that wait for the sweep
+	Unchecked     uint64 // sequences in pending blocks
 	Swept         bool   // a sweep has been complete; before that, a count of 0 proves nothing
 }
 
@@ -213,8 +227,8 @@ func (s *Service) Totals() Totals {
 	for i, b := range s.blocks {
 		t.Lost += uint64(b.lost)
 		t.Unknown += uint64(b.unknown)
-		if b.stale {
-			t.Unswept += s.view.sequencesIn(s.first + Block(i))
+		if b.stale || b.due {
+			t.Unchecked += s.view.sequencesIn(s.first + Block(i))
 		}
 	}
 	return t

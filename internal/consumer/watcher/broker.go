@@ -31,10 +31,10 @@ func (b *broker) connect(ctx context.Context) error {
 	return nil
 }
 
-// misconfigured reports whether an error of connect is the refusal of a login that has never worked.
+// misconfigured reports whether an error of connect shows a wrong login, before any login has worked.
 func (b *broker) misconfigured(err error) bool {
 	refused := errors.Is(err, nats.ErrAuthorization) || errors.Is(err, nats.ErrNkeysNotSupported)
-	return refused && b.conn == nil
+	return b.conn == nil && (refused || untrusted(err))
 }
 
 // reader returns a reader of all subjects, with the stream's present state. A filter could make the server search the

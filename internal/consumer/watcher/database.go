@@ -3,6 +3,7 @@ package watcher
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -16,17 +17,22 @@ import (
 // for one table while it has locked another gives up before PostgreSQL would cancel a migration for that deadlock.
 const sessionSettings = "SET row_security = off; SET lock_timeout = '500ms';"
 
+// lifetime bounds the use of a connection. After a failover the address can lead to another server, while the former
+// primary still answers, and has all the records that were lost.
+const lifetime = 4 * time.Minute
+
 // database keeps a connection to the consumer's database between rounds. It belongs to one goroutine.
 type database struct {
 	config        servers.Config
 	conn          *pgx.Conn // nil while there is none
 	stopKeepAlive func()
+	connected     time.Time
 	found         bool // the inbox's tables have been read at least once
 }
 
-// connect logs in unless the connection still answers. A server or a pooler may have closed it during the pause.
+// connect logs in unless the connection is young and still answers. A pooler may have closed it during the pause.
 func (d *database) connect(ctx context.Context) error {
-	if d.answers(ctx) {
+	if time.Since(d.connected) < lifetime && d.answers(ctx) {
 		return nil
 	}
 	d.close(ctx)
@@ -37,6 +43,7 @@ func (d *database) connect(ctx context.Context) error {
 		return servers.Explain("cannot connect to the consumer's database at "+d.config.Where(), err)
 	}
 	d.conn = conn
+	d.connected = time.Now()
 	d.stopKeepAlive = pgtext.KeepAlive(conn.PgConn())
 	return nil
 }
@@ -62,7 +69,8 @@ func (d *database) misconfigured(err error) bool {
 		return false
 	}
 	_, atLogin := errors.AsType[*pgconn.ConnectError](err)
-	return errors.Is(err, errNoInbox) || atLogin && slot.Permanent(err)
+	refused := atLogin && slot.Permanent(err)
+	return refused || untrusted(err) || errors.Is(err, errNoInbox)
 }
 
 // identitySelect names every column that a comparison reads, so that a missing table or privilege shows before the

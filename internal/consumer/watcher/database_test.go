@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/relay/relay/internal/sandbox"
 )
@@ -83,6 +84,26 @@ func TestOnlyThePresentPrimaryIsJudged(t *testing.T) {
 	s.handle(5)
 	s.expectBlind("has changed during the check")
 	s.expectLost(1)
+
+	// Without a new ack, only the connection's age shows that the address has moved.
+	address.SetTarget(primary.Addr())
+	s.expectLost(1)
+	s.watcher.database.connected = time.Now().Add(-lifetime)
+	s.expectLost(5)
+}
+
+func TestUntrustedCertificateEndsTheStart(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{TLS: true})
+	sandbox.Require(t, err)
+	t.Cleanup(func() { _ = pg.Close() })
+	s := newSceneOn(t, pg.URL("postgres"), sandbox.JetStream(t).URL(), sandbox.Name(t))
+	s.editURL(func(u *url.URL) { u.RawQuery = "sslmode=verify-full" })
+	s.restart()
+	if err := s.watcher.step(s.context()); err == nil || !strings.Contains(err.Error(), "certificate") {
+		t.Errorf("a start without the authority's certificate: %v", err)
+	}
 }
 
 func TestWrongDatabaseEndsOnlyTheStart(t *testing.T) {

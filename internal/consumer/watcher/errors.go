@@ -1,6 +1,7 @@
 package watcher
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 
@@ -18,6 +19,11 @@ var (
 
 	errTimeSpent = errors.New("the pass has spent its time")
 )
+
+// untrusted reports whether a server's certificate has failed its check.
+func untrusted(err error) bool {
+	return errors.As(err, new(*tls.CertificateVerificationError))
+}
 
 // explainRead adds the cause and a fix to an error of a query on the inbox's tables in the database at where.
 func explainRead(where string, err error) error {

@@ -78,7 +78,7 @@ func (j *journal) writeMissing(stream, service, missing string) {
 }
 
 func (j *journal) writeEffects(stream string, s serviceReport) {
-	sweeping := s.Unswept > 0
+	sweeping := s.Unchecked > 0
 	if !j.due("effects", stream, s.name, s.Lost, s.Unknown, sweeping) {
 		return
 	}
@@ -86,9 +86,9 @@ func (j *journal) writeEffects(stream string, s serviceReport) {
 	switch {
 	case s.faulty():
 		log.Warn("acked events have no record in the consumer's database", "code", finding.EffectsLost,
-			"lost", s.Lost, "unknown", s.Unknown, "unchecked_messages", s.Unswept, "fix", verifyFix(stream, s.name))
+			"lost", s.Lost, "unknown", s.Unknown, "unchecked_messages", s.Unchecked, "fix", verifyFix(stream, s.name))
 	case sweeping:
-		log.Info("sweeping: no effect is lost so far", "unchecked_messages", s.Unswept)
+		log.Info("sweeping: no effect is lost so far", "unchecked_messages", s.Unchecked)
 	default:
 		log.Info("checked: no effect is lost", "acked_sequence", s.acked)
 	}

@@ -18,8 +18,8 @@ func TestJournalLogsChangesAndRepeatsRarely(t *testing.T) {
 		totals schedule.Totals
 		want   string
 	}{
-		{0, schedule.Totals{Unswept: 9}, "sweeping"},
-		{1, schedule.Totals{Unswept: 5}, ""},
+		{0, schedule.Totals{Unchecked: 9}, "sweeping"},
+		{1, schedule.Totals{Unchecked: 5}, ""},
 		{2, schedule.Totals{}, "checked: no effect is lost"},
 		{3, schedule.Totals{Lost: 2}, "lost=2"},
 		{12, schedule.Totals{Lost: 2}, ""},

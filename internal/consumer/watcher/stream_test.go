@@ -2,6 +2,7 @@ package watcher
 
 import (
 	"errors"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -93,7 +94,8 @@ func TestConsumerWithoutPackageInbox(t *testing.T) {
 	s.expectLog("nothing to check yet")
 	s.lose(s.handle(5)[:3])
 	s.expect(gauges{"lost_effects": 0, "unknown_effects": 3})
-	s.exec(`INSERT INTO inbox_horizons VALUES ('billing', now())`)
+	record := regexp.MustCompile(`INSERT INTO inbox_horizons [^;]*`).FindString(s.read("docs/runbook.md"))
+	s.exec(strings.NewReplacer("shipping", "billing", "2026-01-31 12:00Z", "now").Replace(record))
 	s.expectLost(0)
 }
 
