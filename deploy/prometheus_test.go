@@ -49,7 +49,7 @@ func evaluate(t *testing.T, alert string, series []string, last int) map[int]str
 // evaluateFrom is evaluate for a Prometheus that loads the rule at the first minute.
 func evaluateFrom(t *testing.T, alert string, series []string, first, last int) map[int]string {
 	t.Helper()
-	all := load(t, rulesFile, inboxRulesFile)
+	all := load(t, rulesFile, inboxRulesFile, watchRulesFile)
 	rule := all[slices.IndexFunc(all, func(r rulefmt.Rule) bool { return r.Alert == alert })]
 	ask := prometheus(t, series)
 	fired := map[int]string{}

@@ -17,6 +17,7 @@ import (
 const (
 	rulesFile      = "prometheus/relay.rules.yml"
 	inboxRulesFile = "prometheus/inbox.rules.yml"
+	watchRulesFile = "prometheus/watch.rules.yml"
 )
 
 // alertTest: series are what Prometheus has, a sample every 30 s, in its notation for tests: a+bxn is n+1 values from a on, _ is none.
@@ -149,7 +150,7 @@ func alertTests() []alertTest {
 func TestRules(t *testing.T) {
 	t.Parallel()
 	tested := map[string]bool{}
-	for _, test := range alertTests() {
+	for _, test := range append(alertTests(), watchAlertTests()...) {
 		if test.fires > 0 {
 			tested[test.alert] = true
 			if test.over <= test.fires {
@@ -173,7 +174,7 @@ func TestRules(t *testing.T) {
 			}
 		})
 	}
-	for _, rule := range load(t, rulesFile, inboxRulesFile) {
+	for _, rule := range load(t, rulesFile, inboxRulesFile, watchRulesFile) {
 		if !tested[rule.Alert] {
 			t.Errorf("no test makes %s fire", rule.Alert)
 		}
@@ -213,7 +214,7 @@ func TestRulesNameTheRunbook(t *testing.T) {
 			anchors[strings.ReplaceAll(regexp.MustCompile(`[^a-z0-9 _-]`).ReplaceAllString(title, ""), " ", "-")] = true
 		}
 	}
-	for _, rule := range load(t, rulesFile, inboxRulesFile) {
+	for _, rule := range load(t, rulesFile, inboxRulesFile, watchRulesFile) {
 		if !slices.Contains([]string{"critical", "warning"}, rule.Labels["severity"]) {
 			t.Errorf("%s: severity %q", rule.Alert, rule.Labels["severity"])
 		}

@@ -85,7 +85,7 @@ func notation(t *testing.T, name, value string) string {
 	return strconv.FormatFloat(float64(start().Unix())+seconds, 'f', -1, 64)
 }
 
-// alerts evaluates all shipped rules, unchanged.
+// alerts evaluates the rules of relay and of the inbox's tables, unchanged.
 func (r round) alerts(t *testing.T) (all []alert) {
 	t.Helper()
 	ask := prometheus(t, r.series(t))

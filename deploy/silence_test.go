@@ -24,7 +24,7 @@ var (
 // roundsAtOnce is how many rounds are played side by side. A round mostly waits.
 const roundsAtOnce = 5
 
-// Real relays and services meet a fault that nobody corrects, and all shipped rules are evaluated on the real scrapes.
+// Real relays and services meet a fault that nobody corrects, and the shipped rules are evaluated on the real scrapes.
 // An event that is overdue by PostgreSQL's record must have an alert, and a healthy service must have none.
 func TestNoEventIsLateInSilence(t *testing.T) {
 	if testing.Short() {

@@ -53,6 +53,7 @@
 //
 //	sim        the delivery loop against models of both servers, in simulated time
 //	chaos      random faults on real servers, for relays or for consumers, routine work, and the lasting faults that deploy judges
+//	incidents  the losses and faults that the watcher must report; deploy evaluates the alert rules on their scrapes
 //	oracle     verify, status, repair and prune against an independent record
 //	careless   an application and an operator that make mistakes, against an independent record
 //	failover   Patroni clusters under load
