@@ -198,6 +198,7 @@ const (
 	CommitTimestampsOff Code = "commit_timestamps_off" // a repair cannot send events in exact commit order
 	AutomaticRepairOff  Code = "automatic_repair_off"  // a lost slot stops delivery until somebody repairs it
 	RetentionOff        Code = "retention_off"         // the leader deletes no delivered rows
+	TableReferenced     Code = "table_referenced"      // a foreign key makes retention delete other rows, or stops it
 	StreamAgeUnlimited  Code = "stream_age_unlimited"  // the stream keeps its messages for ever
 	StreamSizeUnlimited Code = "stream_size_unlimited" // nothing warns before the stream has filled its servers
 )

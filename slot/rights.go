@@ -57,14 +57,10 @@ func (s State) judgeRights(cfg Config) (l finding.List) {
 		return nil
 	}
 	r := s.Table.Rights
-	role := pgx.Identifier{s.Role}.Sanitize()
 	if r.Schema && r.Select {
 		l.OK("table_rights", "SELECT on %s", cfg.Table)
 	} else {
-		grant := "GRANT SELECT ON " + cfg.Table.SQL() + " TO " + role + ";"
-		if !r.Schema {
-			grant = "GRANT USAGE ON SCHEMA " + pgx.Identifier{cfg.Table.Schema}.Sanitize() + " TO " + role + ";\n" + grant
-		}
+		grant := sqlfix.GrantOnTable("SELECT", cfg.Table.Schema, cfg.Table.Name, s.Role)
 		l.Add(finding.Warn, "table_rights", finding.TableNotReadable, grant,
 			"%s may not read %s: streaming does not need that, verify, repair and doctor do", s.Role, cfg.Table)
 	}

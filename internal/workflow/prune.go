@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -15,6 +16,7 @@ import (
 	"github.com/relay/relay/internal/postgres/partition"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/sqlfix"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/retention"
 )
@@ -65,9 +67,10 @@ func (p Pipeline) longEnough(ctx context.Context, age time.Duration) error {
 func (p Pipeline) pruneError(table outbox.Table, err error) *finding.Error {
 	const doing = "cannot prune"
 	if denied, ok := errors.AsType[*pgconn.PgError](err); ok && denied.Code == "42501" { // insufficient_privilege
+		grants := sqlfix.GrantOnTable("SELECT, DELETE", table.Schema, table.Name, p.Database.User)
 		return &finding.Error{
 			Code: finding.RetentionFailed, Err: err, Text: fmt.Sprintf("%s table %s: %s", doing, table, denied.Message),
-			Fix: "GRANT SELECT, DELETE ON " + table.SQL() + " TO " + pgx.Identifier{p.Database.User}.Sanitize() + ";",
+			Fix: strings.Replace(grants, ";\n", "; ", 1), // on one line, so that it can be pasted from a log
 		}
 	}
 	var fix string

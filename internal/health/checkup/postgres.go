@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup/fit"
 	"github.com/relay/relay/outbox"
@@ -37,8 +38,13 @@ type Postgres struct {
 	CommitTimestamps       bool   `json:"commit_timestamps"`    // the setting track_commit_timestamp
 	ProposedRoleExists     bool   `json:"proposed_role_exists"` // the server has the role of proposedRole
 	SuperuserLeader        string `json:"superuser_leader"`     // the role that holds the slot, if that is a superuser
+	OtherLeader            string `json:"other_leader"`         // the role that holds the slot, if that is not the connection's
+	Monitors               bool   `json:"monitors"`             // the connection's role has pg_monitor
 	// OutputPlugins is the setting output_plugin_libraries; nil if the server lacks it, or the role may not read it.
 	OutputPlugins *string `json:"output_plugins"`
+
+	StateAccess     state.Access `json:"state_access"`
+	SuperuserGrants []membership `json:"superuser_grants"` // those of the connection's role that lead to a superuser
 
 	OtherHosts []servers.Host `json:"-"` // of the database URL
 	// RepairsFailover: the last leader ran with --on-slot-lost repair, and nothing is known that would make that
@@ -52,6 +58,9 @@ type Postgres struct {
 	ReplicationSystemID string
 }
 
+// membership is the grant of a role.
+type membership struct{ Role, Grantor string }
+
 // TableFacts has the answers about one table.
 type TableFacts struct {
 	Check bool `json:"check"` // the table refuses poison events
@@ -60,9 +69,10 @@ type TableFacts struct {
 	CheckRaw      bool `json:"check_raw"`   // its definition has control characters
 	CheckCalls    bool `json:"check_calls"` // it calls a function that is not built in
 	IDKey         bool `json:"id_key"`      // a unique index on id, or with id in a partitioned table
-	// NoDelete: the connection's role may not delete the table's rows.
-	NoDelete    bool `json:"no_delete"`
-	Partitioned bool `json:"partitioned"`
+	Partitioned   bool `json:"partitioned"`
+
+	ForeignKeys []foreignKey   `json:"foreign_keys"`
+	Undeletable []outbox.Table `json:"undeletable"` // see undeletableSQL
 
 	Payload    *PayloadSample `json:"-"` // nil if it could not be read
 	PayloadErr error          `json:"-"`
@@ -103,7 +113,15 @@ SELECT jsonb_build_object(
 	'proposed_role_exists', EXISTS (SELECT FROM pg_roles WHERE rolname = $5::name),
 	'superuser_leader', (SELECT rolname FROM pg_replication_slots s JOIN pg_stat_activity a ON a.pid = s.active_pid
 		JOIN pg_roles r ON r.oid = a.usesysid WHERE s.slot_name = $6::name AND s.database = current_database() AND r.rolsuper),
-	'no_delete', EXISTS (SELECT FROM t WHERE NOT has_table_privilege(t.oid, 'DELETE')),
+	'other_leader', (SELECT usename FROM pg_replication_slots s JOIN pg_stat_activity a ON a.pid = s.active_pid
+		WHERE s.slot_name = $6::name AND s.database = current_database() AND usename NOT IN (session_user, current_user)),
+	'monitors', pg_has_role('pg_monitor', 'USAGE'),
+	'state_access', ` + state.AccessSQL + `,
+	'superuser_grants', (SELECT jsonb_agg(jsonb_build_object('role', pg_get_userbyid(roleid), 'grantor', pg_get_userbyid(grantor)))
+		FROM pg_auth_members WHERE pg_get_userbyid(member) = current_user
+		AND EXISTS (SELECT FROM pg_roles r WHERE r.rolsuper AND pg_has_role(roleid, r.oid, 'MEMBER'))),
+	'foreign_keys', ` + foreignKeysSQL + `,
+	'undeletable', ` + undeletableSQL + `,
 	'partitioned', EXISTS (SELECT FROM t WHERE t.relkind = 'p'),
 	'check', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
 		WHERE k.contype = 'c' AND k.conname = '` + outbox.CheckName + `'),

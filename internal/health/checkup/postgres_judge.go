@@ -129,8 +129,7 @@ func (j *postgresJudge) leastPrivilege() string {
 		"GRANT CONNECT ON DATABASE " + pgx.Identifier{j.Database}.Sanitize() + " TO relay;",
 	}
 	for cfg := range j.Each(j.cfg) {
-		lines = append(lines, "GRANT USAGE ON SCHEMA "+pgx.Identifier{cfg.Table.Schema}.Sanitize()+" TO relay;",
-			"GRANT SELECT ON "+cfg.Table.SQL()+" TO relay;")
+		lines = append(lines, sqlfix.GrantOnTable("SELECT", cfg.Table.Schema, cfg.Table.Name, "relay"))
 	}
 	return strings.Join(lines, "\n")
 }

@@ -56,9 +56,7 @@ func (e Postgres) ownRoleFix(cfg slot.Config) string {
 	partitioned := false
 	for cfg, table := range e.each(cfg) {
 		partitioned = partitioned || table.Partitioned
-		lines = append(lines,
-			"GRANT USAGE ON SCHEMA "+pgx.Identifier{cfg.Table.Schema}.Sanitize()+" TO "+role+";",
-			"GRANT SELECT, DELETE ON "+cfg.Table.SQL()+" TO "+role+";")
+		lines = append(lines, sqlfix.GrantOnTable("SELECT, DELETE", cfg.Table.Schema, cfg.Table.Name, name))
 	}
 	lines = append(lines, state.GrantSQL(name), "then "+useRoleFix(name)+", and of doctor")
 	if partitioned {
@@ -71,13 +69,13 @@ func useRoleFix(role string) string {
 	return "put the role " + pgx.Identifier{role}.Sanitize() + " into the database URL of every relay"
 }
 
-// deleteGrants returns the statements that let the connection's role delete the rows of each table, "" if it may.
-func (e Postgres) deleteGrants(cfg slot.Config) string {
-	var lines []string
-	for cfg, table := range e.each(cfg) {
-		if table.NoDelete {
-			lines = append(lines, "GRANT DELETE ON "+cfg.Table.SQL()+" TO "+pgx.Identifier{e.Role}.Sanitize()+";")
-		}
+// leaveSuperusersFix returns the statements that end the memberships through which the role can act as a superuser.
+func (e Postgres) leaveSuperusersFix() string {
+	lines := []string{"first give " + e.Role + " the checklist's own grants, because it loses what it has inherited: docs/production.md"}
+	for _, m := range e.SuperuserGrants {
+		revoke := "REVOKE " + pgx.Identifier{m.Role}.Sanitize() + " FROM " + pgx.Identifier{e.Role}.Sanitize() +
+			" GRANTED BY " + pgx.Identifier{m.Grantor}.Sanitize() + ";"
+		lines = append(lines, sqlfix.Noted(revoke, sqlfix.AsSuperuser))
 	}
 	return strings.Join(lines, "\n")
 }

@@ -2,7 +2,6 @@ package checkup
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/setup"
@@ -21,7 +20,7 @@ type checklistFacts struct {
 // judge returns the checks that the checklist adds to the ordinary ones, or makes stricter. TLS and the confirm delay
 // are not among them, because the ordinary checks warn of both.
 func (f checklistFacts) judge() (checks []DoctorCheck) {
-	for _, found := range slices.Concat(f.judgePostgres(), f.judgeLeader()) {
+	for _, found := range slices.Concat(f.judgePostgres(), f.judgeRepair(), f.judgeRetention(), f.judgeReferences()) {
 		checks = append(checks, DoctorCheck{onPostgres, found})
 	}
 	for _, found := range f.judgeStream() {
@@ -43,6 +42,8 @@ func (f checklistFacts) judgePostgres() (l finding.List) {
 	case pg.SuperuserLeader != "":
 		l.Add(finding.Fail, "role", finding.RoleSuperuser, "if "+pg.Role+" is relay's own role, "+useRoleFix(pg.Role)+", and restart it",
 			"the leader has connected as the superuser %s: %s", pg.SuperuserLeader, risk)
+	case len(pg.SuperuserGrants) > 0:
+		l.Add(finding.Warn, "role", finding.RoleSuperuser, pg.leaveSuperusersFix(), "%s is a member of a superuser role: %s", pg.Role, risk)
 	}
 	if pg.MaxSlotWALKeepBytes == nil {
 		unlimited := pg.unlimitedWAL()
@@ -63,43 +64,6 @@ func (f checklistFacts) judgePostgres() (l finding.List) {
 	return l
 }
 
-// judgeLeader judges the flags of relay run.
-func (f checklistFacts) judgeLeader() (l finding.List) {
-	const aboutRepair = "automatic_repair"
-	if f.leader == nil {
-		return nil
-	}
-	if f.leader.RepairLostSlot {
-		l.OK(aboutRepair, "the last leader had --on-slot-lost repair")
-	} else {
-		l.Add(finding.Fail, aboutRepair, finding.AutomaticRepairOff, automaticRepairFix,
-			"the last leader lacked --on-slot-lost repair: if a failover or the limit on the WAL costs the slot, "+
-				"delivery stops until somebody runs relay repair")
-	}
-	return append(l, f.judgeRetention()...)
-}
-
-// judgeRetention judges whether the leader deletes old rows, and whether relay's role may.
-func (f checklistFacts) judgeRetention() (l finding.List) {
-	const about = "row_retention"
-	grants := ""
-	if f.pg != nil {
-		grants = f.pg.deleteGrants(f.cfg)
-	}
-	switch {
-	case !f.leader.Retention:
-		l.Add(finding.Warn, about, finding.RetentionOff, strings.TrimSpace(retentionFix+"\n"+grants),
-			"the last leader lacked --retention, so the outbox grows for ever, "+
-				"unless you have scheduled relay outbox prune, which doctor cannot see")
-	case grants != "":
-		l.Add(finding.Warn, about, finding.RetentionOff, "this lets relay delete the delivered rows that are older than --retention\n"+grants,
-			"the last leader had --retention, but %s may not delete rows: if that is relay's role, the outbox grows for ever", f.pg.Role)
-	default:
-		l.OK(about, "the last leader had --retention")
-	}
-	return l
-}
-
 // judgeStream judges the version of the stream's servers, and the stream's limits.
 func (f checklistFacts) judgeStream() (l finding.List) {
 	s := f.stream
@@ -108,6 +72,11 @@ func (f checklistFacts) judgeStream() (l finding.List) {
 	}
 	if replicatedOnOldServers(s) {
 		l.Add(finding.Fail, aboutClusterVersion, finding.NATSVersion, oldClusterFix(s), "%s", oldClusterText(s))
+	}
+	if s.Replicas == 1 && onOldServers(s) {
+		l.Add(finding.Warn, "stream_version", finding.NATSVersion, "upgrade nats-server to "+clusterVersion+" or later",
+			"the server of stream %s is older than %s: if a power failure costs it messages, "+
+				"its consumers keep their positions, and skip new events", s.Name, clusterVersion)
 	}
 	if s.MaxBytes <= 0 {
 		l.Add(finding.Fail, "limits", finding.StreamSizeUnlimited, streamSizeFix(s),
@@ -128,6 +97,10 @@ func (f checklistFacts) notChecked() []string {
 		"--yield-after, TLS in the relays' own URLs, and that a second relay stands by with the leader's flags",
 		"the choices that this set-up may not need: ordered ids, partitions and a failover slot",
 		"max_file_store on the NATS servers, and the limits of their other streams",
+		"that store_dir of each NATS server is on a persistent disk",
+	}
+	if f.pg != nil && !f.pg.Monitors {
+		parts = append(parts, "the guard against clones, which is weaker because "+f.pg.Role+" lacks pg_monitor")
 	}
 	if f.pg != nil && f.pg.Standbys > 0 {
 		parts = append(parts, "the settings of PostgreSQL's standbys")

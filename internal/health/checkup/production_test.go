@@ -36,6 +36,16 @@ func TestChecklistWithholdsLimitsFromAnOldCluster(t *testing.T) {
 	}
 }
 
+func TestChecklistWarnsOfAnOldSingleServer(t *testing.T) {
+	t.Parallel()
+	for version, want := range map[string]finding.Level{"": finding.Warn, "2.12.15": finding.Warn, "2.14.0": finding.OK} {
+		s := &stream.State{Replicas: 1, ServerVersion: version, MaxBytes: 1, MaxAge: 1}
+		if got := (checklistFacts{stream: s}).judgeStream(); got.Worst() != want {
+			t.Errorf("%q: %v", version, got)
+		}
+	}
+}
+
 func TestChecklistFixesHaveTheNamesOfTheSetUp(t *testing.T) {
 	t.Parallel()
 	pg := wellExamined()

@@ -57,7 +57,8 @@ type tablesCheck struct {
 func (t *tablesCheck) addFit(examined fit.Report, o DoctorOptions) {
 	t.found = append(examined.Amend(t.found), examined.Findings...)
 	reported := slices.ContainsFunc(t.found, func(f finding.Finding) bool { return f.Code == finding.TimeMissing })
-	if o.Retention > 0 && examined.AgeFix != "" && !reported {
+	prunes := o.Retention > 0 || o.Production
+	if prunes && examined.AgeFix != "" && !reported {
 		t.found.Add(finding.Warn, outbox.ColumnCreatedAt, finding.TimeMissing, examined.AgeFix,
 			"retention needs a column that tells the age of rows")
 	}

@@ -1,0 +1,150 @@
+package checkup
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/text/sqlfix"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+)
+
+// obstacles are the reasons why one of the leader's tasks cannot work, with their fixes.
+type obstacles struct{ reasons, fixes []string }
+
+func (o *obstacles) add(fix, format string, args ...any) {
+	o.reasons = append(o.reasons, fmt.Sprintf(format, args...))
+	if !slices.Contains(o.fixes, fix) { // one statement can cure several tables
+		o.fixes = append(o.fixes, fix)
+	}
+}
+
+func (o *obstacles) none() bool   { return len(o.reasons) == 0 }
+func (o *obstacles) text() string { return strings.Join(o.reasons, "; ") }
+func (o *obstacles) fix() string  { return strings.Join(o.fixes, "\n") }
+
+// addUnreadable adds what keeps the connection's role from reading every row of a table.
+func (o *obstacles) addUnreadable(t *slot.Table, role string) {
+	if !t.Rights.Schema || !t.Rights.Select {
+		o.add(sqlfix.GrantOnTable("SELECT", t.Name.Schema, t.Name.Name, role), "%s may not read %s", role, t.Name)
+	}
+	o.addHidden(t, role)
+}
+
+func (o *obstacles) addHidden(t *slot.Table, role string) {
+	if t.Rights.RowSecurity {
+		hidden := rowset.RowSecurity(t, role)
+		o.add(hidden.Fix, "%s", hidden.Text)
+	}
+}
+
+// eachTable gives the answers for each outbox table that exists.
+func (f checklistFacts) eachTable(yield func(slot.Config, Postgres) bool) {
+	if f.pg == nil {
+		return
+	}
+	for cfg, one := range f.pg.each(f.cfg) {
+		if one.Table != nil && !yield(cfg, one) {
+			return
+		}
+	}
+}
+
+// leadsAsOther reports whether the leader has another role than doctor, whose own privileges then prove nothing.
+func (f checklistFacts) leadsAsOther() bool { return f.pg != nil && f.pg.OtherLeader != "" }
+
+// judgeRepair judges whether the automatic repair is on, and has the privileges that it needs. The prediction of
+// checkHealing would not do, because it also refuses for reasons that pass, such as a gap.
+func (f checklistFacts) judgeRepair() (l finding.List) {
+	const (
+		about = "automatic_repair"
+		harm  = "if a failover or the limit on the WAL costs the slot, delivery stops until somebody runs relay repair"
+	)
+	var o obstacles
+	if f.leader != nil && !f.leader.RepairLostSlot {
+		o.add(automaticRepairFix, "the last leader lacked --on-slot-lost repair")
+	}
+	if !f.leadsAsOther() {
+		f.addRepairPrivileges(&o)
+	}
+	switch {
+	case !o.none():
+		l.Add(finding.Fail, about, finding.AutomaticRepairOff, o.fix(), "%s: %s", o.text(), harm)
+	case f.leadsAsOther() && f.pg.SuperuserLeader == "": // a superuser has all privileges, and fails another check
+		l.Add(finding.Warn, about, finding.AutomaticRepairOff, "run doctor with the database URL of the relays",
+			"the leader has connected as %s, and doctor as %s, so it cannot tell whether the leader may repair and prune",
+			f.pg.OtherLeader, f.pg.Role)
+	case f.leader != nil:
+		l.OK(about, "the last leader had --on-slot-lost repair")
+	}
+	return l
+}
+
+func (f checklistFacts) addRepairPrivileges(o *obstacles) {
+	if f.pg == nil {
+		return
+	}
+	for _, one := range f.eachTable {
+		o.addUnreadable(one.Table, one.Role)
+	}
+	switch access := f.pg.StateAccess; {
+	case access.Write:
+	case access.Exists:
+		o.add(access.Fix(), "%s lacks privileges on relay_state", f.pg.Role)
+	case f.pg.Slot != nil: // otherwise the schema is created with the slot
+		o.add("create the schema, as the check state says", "schema relay_state does not exist")
+	}
+}
+
+// judgeRetention judges whether the leader deletes old rows, and whether it can.
+func (f checklistFacts) judgeRetention() (l finding.List) {
+	const about = "row_retention"
+	var o obstacles
+	if f.leader != nil && !f.leader.Retention {
+		o.add(retentionFix, "the last leader lacked --retention")
+	}
+	for cfg, one := range f.eachTable {
+		if rowset.TableOf(cfg, one.State).Created == "" {
+			o.add("give the table a time, as the check created_at says", "nothing tells the age of the rows of %s", cfg.Table)
+		}
+		if !f.leadsAsOther() {
+			o.addUndeletable(one)
+			o.addHidden(one.Table, one.Role)
+		}
+	}
+	switch {
+	case !o.none():
+		l.Add(finding.Warn, about, finding.RetentionOff, o.fix(),
+			"%s: the outbox grows for ever, unless you have scheduled relay outbox prune, which doctor cannot see", o.text())
+	case f.leader != nil:
+		l.OK(about, "the last leader had --retention")
+	}
+	return l
+}
+
+// undeletableSQL is the expression for the table t and its partitions, as far as the role may not delete from them.
+// Retention names each partition, so a grant on the table does not do. Partitions by created_at are left to
+// checkPartitions, because retention drops those.
+const undeletableSQL = `(WITH RECURSIVE tree AS (
+			SELECT oid FROM t
+			UNION ALL SELECT inhrelid FROM tree JOIN pg_inherits ON inhparent = tree.oid
+				JOIN pg_partitioned_table p ON partrelid = tree.oid
+			WHERE NOT EXISTS (SELECT FROM t JOIN pg_attribute ON attrelid = t.oid
+				WHERE t.oid = partrelid AND partstrat = 'r' AND attnum = partattrs[0] AND attname = '` + outbox.ColumnCreatedAt + `'))
+		SELECT jsonb_agg(jsonb_build_object('schema', nspname, 'name', relname) ORDER BY c.oid)
+		FROM tree JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespace
+		WHERE NOT (has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND has_table_privilege(c.oid, 'DELETE')))`
+
+func (o *obstacles) addUndeletable(one Postgres) {
+	if len(one.Undeletable) == 0 {
+		return
+	}
+	fix := "this lets relay delete the delivered rows that are older than --retention"
+	for _, t := range one.Undeletable {
+		fix += "\n" + sqlfix.GrantOnTable("SELECT, DELETE", t.Schema, t.Name, one.Role)
+	}
+	o.add(fix, "%s may not delete rows of %s", one.Role, one.Undeletable[0])
+}
