@@ -73,6 +73,7 @@ func (b *Balance) Tally(
 	tally.Unknown = part.Counts[Unknown]
 	for _, r := range records {
 		tally.Recorded = tally.Recorded || r.exists()
+		tally.Open = tally.Open || r.State == Waiting || r.State == Dead
 		if r.State != Waiting && r.At.After(tally.Newest) { // a held event has the time of its next attempt
 			tally.Newest = r.At
 		}

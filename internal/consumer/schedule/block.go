@@ -26,6 +26,7 @@ type Tally struct {
 	Lost, Unknown uint64    // the faults: acked messages without a record
 	Unacked       bool      // a message still waits for the service's ack
 	Recorded      bool      // an acked message has a record
+	Open          bool      // one of those records will change: its event is held, or is a dead letter
 	Newest        time.Time // when the latest of those records was written; zero if none tells that
 }
 

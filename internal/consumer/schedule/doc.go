@@ -8,6 +8,7 @@
 //   - It is a *witness*: it has the service's last acks, or its newest record. A database that goes back loses its
 //     latest commits, so the loss shows there, however rare the service's events are, and however far it is behind.
 //   - It has faults, and it is its turn among such blocks. If one of them is cured, all of them are due.
+//   - It has held events or dead letters, which get their effects without another ack, and it is its turn among those.
 //
 // A *sweep* compares all blocks, the newest first, over many rounds. A block that waits for it is *stale*. A sweep
 // begins at the start, at a service's first fault, and whenever the [View] has another basis. The witnesses alone would

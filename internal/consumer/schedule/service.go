@@ -17,14 +17,15 @@ type Service struct {
 	newest      time.Time // of the newest record that a comparison has seen
 	newestBlock Block
 	lastFaulty  Block // the faulty block that had the last turn
+	lastOpen    Block // the same among the open blocks
 	swept       bool  // a sweep has been complete
 }
 
 // state is what a service remembers of a block. A large stream has hundreds of thousands, so it is small.
 type state struct {
-	lost, unknown     uint16
-	unacked, recorded bool // as in Tally
-	due, stale        bool
+	lost, unknown           uint16
+	unacked, recorded, open bool // as in Tally
+	due, stale              bool
 }
 
 func (b state) faults() uint64 { return uint64(b.lost) + uint64(b.unknown) }
@@ -52,7 +53,8 @@ func (s *Service) Begin(v View, wentBack bool) {
 	s.view = v
 	s.fitToStream()
 	s.markWitnesses()
-	s.markNextFaulty()
+	s.lastFaulty = s.markInTurn(s.faulty(), s.lastFaulty)
+	s.lastOpen = s.markInTurn(s.open(), s.lastOpen)
 	if wentBack || v.Basis != earlier.Basis {
 		s.beginSweep()
 	} else {
@@ -141,25 +143,29 @@ func (s *Service) markWitnesses() {
 	}
 }
 
-// markNextFaulty marks one faulty block, and each in turn. A cure shows in any of them, and so a large loss that nobody
-// cures costs no more than a small one.
-func (s *Service) markNextFaulty() {
-	faulty := s.faulty()
-	if len(faulty) == 0 {
-		return
+// markInTurn marks the next of some blocks after the last one, and returns it. So a large loss that nobody cures costs
+// no more than a small one, and so do many dead letters.
+func (s *Service) markInTurn(blocks []Block, last Block) Block {
+	if len(blocks) == 0 {
+		return last
 	}
-	next, _ := slices.BinarySearch(faulty, s.lastFaulty+1)
-	s.lastFaulty = faulty[next%len(faulty)]
-	s.mark(s.lastFaulty)
+	i, _ := slices.BinarySearch(blocks, last+1)
+	next := blocks[i%len(blocks)]
+	s.mark(next)
+	return next
 }
 
-func (s *Service) faulty() (faulty []Block) {
+func (s *Service) faulty() []Block { return s.where(func(b state) bool { return b.faults() > 0 }) }
+
+func (s *Service) open() []Block { return s.where(func(b state) bool { return b.open }) }
+
+func (s *Service) where(condition func(state) bool) (found []Block) {
 	for i, b := range s.blocks {
-		if b.faults() > 0 {
-			faulty = append(faulty, s.first+Block(i))
+		if condition(b) {
+			found = append(found, s.first+Block(i))
 		}
 	}
-	return faulty
+	return found
 }
 
 // beginSweep makes all blocks stale. Their faults count until a comparison shows that they are gone.
@@ -205,7 +211,9 @@ func (s *Service) Record(tallies []Tally) {
 		}
 	}
 	for _, t := range tallies {
-		*s.at(t.Block) = state{lost: uint16(t.Lost), unknown: uint16(t.Unknown), unacked: t.Unacked, recorded: t.Recorded}
+		*s.at(t.Block) = state{
+			lost: uint16(t.Lost), unknown: uint16(t.Unknown), unacked: t.Unacked, recorded: t.Recorded, open: t.Open,
+		}
 		if t.Newest.After(s.newest) {
 			s.newest = t.Newest
 			s.newestBlock = t.Block

@@ -40,7 +40,7 @@ func (d *database) connect(ctx context.Context) error {
 	defer cancel()
 	conn, err := d.config.Connect(ctx)
 	if err != nil {
-		return servers.Explain("cannot connect to the consumer's database at "+d.config.Where(), err)
+		return explain("cannot connect to the consumer's database at "+d.config.Where(), err)
 	}
 	d.conn = conn
 	d.connected = time.Now()

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/sandbox"
 )
 
@@ -36,6 +37,18 @@ func TestHiddenRecordsAreNotLost(t *testing.T) {
 			s.lose(ids[2:])
 			s.expectLost(1)
 		})
+	}
+}
+
+func TestPoolersRefusalSaysNothingOfReplication(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t)
+	s.inboxURL = sandbox.Pooled(t, s.inboxURL)
+	s.editURL(func(u *url.URL) { u.RawQuery += "&search_path=other" })
+	s.restart()
+	if err := s.watcher.step(s.context()); !strings.Contains(finding.Fix(err), "the pooler's log") {
+		t.Errorf("%v: %s", err, finding.Fix(err))
 	}
 }
 

@@ -25,12 +25,22 @@ func untrusted(err error) bool {
 	return errors.As(err, new(*tls.CertificateVerificationError))
 }
 
+// explain adds what the watcher was doing to an error of PostgreSQL. PgBouncer has one SQLSTATE for all its refusals,
+// and a relay's fix for that is to do without the pooler.
+func explain(doing string, err error) *finding.Error {
+	explained := servers.Explain(doing, err)
+	if refusal, refused := errors.AsType[*pgconn.PgError](err); refused && refusal.Code == "08P01" { // protocol_violation
+		explained.Fix = "check the login, and the pooler's log"
+	}
+	return explained
+}
+
 // explainRead adds the cause and a fix to an error of a query on the inbox's tables in the database at where.
 func explainRead(where string, err error) error {
 	if errors.Is(err, errStandby) {
 		return &finding.Error{Code: finding.WatcherBlind, Err: err, Fix: "give --inbox-url the primary, or all hosts"}
 	}
-	explained := servers.Explain("cannot read the inbox at "+where, err)
+	explained := explain("cannot read the inbox at "+where, err)
 	refusal, refused := errors.AsType[*pgconn.PgError](err)
 	if !refused {
 		return explained

@@ -74,6 +74,27 @@ func TestLossOfARareServiceLiesFarBack(t *testing.T) {
 	s.expectLost(1)
 }
 
+// Neither a retry nor the deletion of a held event comes with an ack.
+func TestOldDeadLettersAndHeldEventsStayWatched(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	ids := s.handle(2000)
+	s.exec(`INSERT INTO inbox_dead VALUES ('billing', $1, 'S', 1, 's', '{}', '', 'no', 1, now() - interval '1 hour')`, ids[0])
+	s.expectLost(0)
+	s.exec(`DELETE FROM inbox_dead`)
+	s.exec(`UPDATE processed_events SET processed_at = now() WHERE event_id = $1`, ids[0])
+	s.expectLost(0)
+	s.lose(ids[:1])
+	s.expectLost(1)
+
+	s.exec(`INSERT INTO inbox_held (consumer, aggregate_id, event_id, stream, stream_sequence, subject, headers, payload)
+		VALUES ('billing', 'a', $1, 'S', 1, 's', '{}', '')`, ids[0])
+	s.handle(1)
+	s.expectLost(0)
+	s.exec(`DELETE FROM inbox_held`)
+	s.expectLost(1)
+}
+
 // The restore loses one old record, which no witness shows.
 func TestAnotherTableBeginsASweep(t *testing.T) {
 	t.Parallel()
