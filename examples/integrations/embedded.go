@@ -19,6 +19,7 @@ func NewPipeline(name, databaseURL, natsURL string) (*pipeline.Pipeline, error) 
 		Subject:     name + ".{topic}",
 		Replicas:    3, // needs a NATS cluster
 		MaxAge:      7 * 24 * time.Hour,
+		MaxBytes:    1e9, // for one event of 400 bytes a second; see docs/sizing.md
 	})
 }
 

@@ -100,7 +100,7 @@ var examples = map[string][]string{ //nolint:gochecknoglobals // constant
 	},
 	"relay outbox create": {"relay outbox create --partition-by day --message-bytes 1MiB --ordered-ids"},
 	"relay outbox prune":  {"relay outbox prune --older-than 72h --dry-run"},
-	"relay stream create": {"relay stream create --replicas 3 --max-age 7d"},
+	"relay stream create": {"relay stream create --replicas 3 --max-age 7d --max-bytes 168GB"},
 	"relay stream accept": {"# After an intended change of the stream's limits:", "relay stream accept"},
 	"relay slot create":   {"relay slot create"},
 	"relay slot list":     {"relay slot list"},
