@@ -18,6 +18,7 @@ import (
 	"github.com/relay/relay/internal/app"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
+	"github.com/relay/relay/test/reference"
 )
 
 // checklist has the choices of a reader of docs/production.md. The zero value is a plain table and a single NATS server.
@@ -42,7 +43,7 @@ type checklist struct {
 type production struct {
 	*guide
 	choices checklist
-	page    string // the checklist, with the reader's choices
+	page    string // the checklist, with its names filled in, and the reader's choices
 
 	pg    *sandbox.Postgres
 	admin *pgxpool.Pool // of the reader
@@ -74,7 +75,7 @@ func followChecklist(t *testing.T, c checklist) *production {
 func prepareByChecklist(t *testing.T, c checklist) *production {
 	t.Helper()
 	p := &production{guide: &guide{t: t}, choices: c, logPath: filepath.Join(t.TempDir(), "relays.log")}
-	p.page = p.choose(manualPage(t, "production.md"))
+	p.page = p.choose(reference.Checklist(t, reference.Names{"STREAM_BYTES": "64MB"}))
 	p.env = slices.Concat(p.ownListener(), c.env)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -194,7 +195,6 @@ func (p *production) useNATS(cluster bool) {
 		p.natsFor = loginAt(p.broker.Addr())
 	}
 	p.setenv("ADMIN_NATS_URL", p.natsFor("admin"))
-	p.setenv("STREAM_BYTES", "64MB")
 	p.setenv("NATS_URL", p.natsFor("relay"))
 	nc, err := nats.Connect(p.natsFor("admin"))
 	p.must(err)

@@ -27,7 +27,7 @@ func omitting(t *testing.T, texts ...string) func(page string) string {
 
 const (
 	walLimitStep   = "ALTER SYSTEM SET max_slot_wal_keep_size = '20GB';\n"
-	streamSizeStep = ` --max-bytes "$STREAM_BYTES"`
+	streamSizeStep = ` --max-bytes "64MB"`
 )
 
 func runAsSuperuser(p *production) { p.setenv("DATABASE_URL", p.pg.URL("shop")) }

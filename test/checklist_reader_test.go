@@ -4,11 +4,13 @@ import (
 	"encoding/json"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/reference"
 )
 
 func manualPage(t *testing.T, name string) string {
@@ -60,14 +62,43 @@ func (g *guide) quoted(prefix string) string {
 	return prefix + span
 }
 
+// block reads on to the next code block of a language, and returns its text.
+func (g *guide) block(language string) string {
+	g.t.Helper()
+	for _, block := range reference.Blocks(g.rest) {
+		if block.Language == language {
+			g.rest = g.rest[block.End:]
+			return block.Text
+		}
+	}
+	g.t.Fatalf("the section has no further block of %s", language)
+	return ""
+}
+
 // sqlBlock reads on to the page's next block of SQL, which has one statement on each line.
 func (g *guide) sqlBlock() (statements []string) {
 	g.t.Helper()
-	g.next("```sql")
-	for line := g.next(""); line != "```"; line = g.next("") {
-		statements = append(statements, line)
-	}
-	return statements
+	return strings.Split(g.block("sql"), "\n")
+}
+
+// psqlInput reads on to the next shell block, and returns the SQL that it gives to psql.
+func (g *guide) psqlInput() string {
+	g.t.Helper()
+	return reference.HereDocuments(g.block("sh"))[0]
+}
+
+// checklistPermissions returns the NATS permissions of relay, the consumer and the watcher, in that order.
+func checklistPermissions(t *testing.T, names reference.Names) []string {
+	t.Helper()
+	return reference.HereDocuments(section(t, reference.Checklist(t, names), "Configure NATS"))
+}
+
+// tableGrants returns a text's grants on tables and sequences, without quotes and without the schema public.
+func tableGrants(text string) []string {
+	grants := reference.Grants(strings.NewReplacer(`"public".`, "", `"`, "").Replace(text))
+	return slices.DeleteFunc(grants, func(grant string) bool {
+		return !strings.Contains(grant, " ON ") || regexp.MustCompile(` ON (SCHEMA|DATABASE) `).MatchString(grant)
+	})
 }
 
 // execAt runs statements on a connection of their own.

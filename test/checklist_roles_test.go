@@ -56,21 +56,16 @@ func (p *production) createShop(pg *sandbox.Postgres) {
 func (p *production) createRoles() *guide {
 	p.t.Helper()
 	step := p.checklistStep("Grant the privileges")
-	p.asAdmin(step.sqlBlock()...)
+	p.asAdmin(step.psqlInput())
 	p.must(p.pg.SetPassword(p.t.Context(), "relay", "secret")) // the same password, but cheaper to check
-	step.letRelayReplicate(p.pg)
-	p.execAt(p.pg.URL("postgres"), setups.CarefulSettingsSQL())
+	p.execAt(p.pg.URL("postgres"), "ALTER ROLE relay REPLICATION", setups.CarefulSettingsSQL())
 	return step
 }
 
 // grantPrivileges is the rest of step 4.
 func (p *production) grantPrivileges(step *guide) {
 	p.t.Helper()
-	p.asAdmin(step.sqlBlock()...)
-	if p.choices.partitioned {
-		p.asAdmin(step.sqlBlock()...)
-	}
-	p.asAdmin("GRANT outbox_owner TO migrator") // last, because the administrator would inherit the role from migrator
+	p.asAdmin(step.psqlInput())
 }
 
 func (p *production) asAdmin(statements ...string) {

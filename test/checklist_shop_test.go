@@ -18,6 +18,7 @@ import (
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
+	"github.com/relay/relay/test/reference"
 )
 
 const shopWriters = 4
@@ -63,10 +64,12 @@ func (p *production) openShop() {
 	p.inboxOwnerURL = database
 	p.setenv("CONSUMER_DATABASE_URL", database)
 
-	ddl, _, _ := strings.Cut(p.next("relay outbox ddl"), "|")
-	tables := p.succeeds(ddl)
-	grant := strings.Replace(p.sqlBlock()[0], " TO shipping", " TO "+role, 1)
-	p.execAt(database, tables, grant, "CREATE TABLE shipments (order_id uuid NOT NULL); ALTER TABLE shipments OWNER TO "+role)
+	// Other tests share the server, and so its roles.
+	names := reference.Names{"CONSUMER_DATABASE": login.Path[1:], "CONSUMER_ROLE": role, "WATCHER_ROLE": sandbox.Name(p.t)}
+	const ddl = "relay outbox ddl --inbox"
+	script := reference.HereDocuments(reference.BlockWith(p.t, reference.Checklist(p.t, names), ddl))[0]
+	p.execAt(database, strings.Replace(script, "$("+ddl+")", p.succeeds(ddl), 1))
+	p.execAt(database, "CREATE TABLE shipments (order_id uuid NOT NULL); ALTER TABLE shipments OWNER TO "+role)
 	age := regexp.MustCompile("`PruneOlderThan`\\S* to (\\d+) days").FindStringSubmatch(p.rest)
 	if age == nil {
 		p.t.Fatal("the page names no age for pruning")

@@ -20,6 +20,7 @@ import (
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
+	"github.com/relay/relay/test/reference"
 )
 
 const (
@@ -197,7 +198,7 @@ func (d *deployments) eachRefundedOnce() {
 func TestPermissionsForPartitions(t *testing.T) {
 	sandbox.Long(t)
 	t.Parallel()
-	broker := sandbox.NATSWithPermissions(t, strings.ReplaceAll(manualPage(t, "production.md"), "OUTBOX.shipping", "OUTBOX.*"))
+	broker := sandbox.NATSWithPermissions(t, reference.Checklist(t, reference.Names{"CONSUMER": "*"}))
 	g := &guide{t: t}
 	admin, err := nats.Connect(broker.URL(), nats.UserInfo("admin", "secret"))
 	g.must(err)

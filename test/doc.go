@@ -41,6 +41,7 @@
 // # Fixtures
 //
 //	followChecklist  docs/production.md, with writers, a consumer and a judge: for a procedure of the manual
+//	newTLSSite       the same page pasted into a shell, with TLS and no default name: for the page's own blocks
 //	harness.New      a database, a stream, a slot and proxies: the default for a new test
 //	newScene         adds numbered events and the commands' JSON, for verify, repair and prune
 //	startDisaster    adds writers, and a supervisor that restarts the relay

@@ -93,9 +93,9 @@ func nodeOf(t *testing.T, c *sandbox.NATSCluster, name string) *sandbox.NATSProc
 }
 
 // awaitCluster waits until a cluster can make a stream on all its servers.
-func awaitCluster(t *testing.T, urls string) {
+func awaitCluster(t *testing.T, urls string, options ...nats.Option) {
 	t.Helper()
-	nc, err := nats.Connect(urls)
+	nc, err := nats.Connect(urls, options...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -42,11 +42,7 @@ func (p *production) startsAsClone() {
 func (p *production) commandsUnder(heading string) (commands []string) {
 	p.t.Helper()
 	p.open("other-setups.md", heading)
-	p.next("```")
-	for line := p.next(""); line != "```"; line = p.next("") {
-		commands = append(commands, line)
-	}
-	return commands
+	return strings.Split(p.block(""), "\n")
 }
 
 // A database for each branch is a copy on the same cluster, where the original has the name of the slot.

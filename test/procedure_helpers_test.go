@@ -46,7 +46,6 @@ func (p *production) loadDump(dump shopDump, pg *sandbox.Postgres) {
 	p.usePostgres(pg)
 	p.configurePostgres()
 	grants := p.createRoles()
-	p.asAdmin("GRANT outbox_owner TO migrator")
 
 	page := p.dumpRecipe()
 	if p.choices.partitioned {

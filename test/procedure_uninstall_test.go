@@ -39,6 +39,7 @@ func TestProcedureUninstall(t *testing.T) {
 			p.asOwner("DROP TABLE orders")
 			untouched := emptyPostgres(t, p.pg.Major())
 			p.createShop(untouched)
+			p.execAt(p.adminURL(untouched, "shop"), "GRANT USAGE ON SCHEMA public TO app") // the page lets it stay
 			before := p.column(p.openPool(untouched.URL("shop")), inventorySQL)
 			left := slices.DeleteFunc(p.column(p.pool, inventorySQL), func(object string) bool { return slices.Contains(before, object) })
 			if len(left) > 0 {

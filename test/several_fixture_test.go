@@ -1,6 +1,7 @@
 package test
 
 import (
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -13,7 +14,10 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-const severalPage = "several-services.md"
+const (
+	severalPage   = "several-services.md"
+	severalReadme = "../examples/services/README.md"
+)
 
 // The lines of the page that start the five processes.
 const (
@@ -40,6 +44,7 @@ type several struct {
 func followSeveral(t *testing.T, program string, twoClusters bool) *several {
 	t.Helper()
 	s := &several{terminal: newTerminal(t, program), processes: map[string]*sandbox.Process{}}
+	s.must(os.CopyFS(s.dir, os.DirFS("../examples/services")))
 	first := s.startCluster()
 	s.servers = map[string]*sandbox.Postgres{"orders": first, "payments": first, "overview": first}
 	if twoClusters {
@@ -62,7 +67,7 @@ func followSeveral(t *testing.T, program string, twoClusters bool) *several {
 		}
 	}
 
-	s.open(severalPage, "Start the processes")
+	s.open(severalReadme, "Start the processes")
 	lines := []string{runOrdersRelay, runPaymentsRelay, runOrders, runPayments, runOverview}
 	if shown := s.block("sh"); shown != strings.Join(lines, "\n") {
 		t.Fatalf("the page starts other processes:\n%s", shown)
@@ -112,7 +117,7 @@ func (s *several) natsConf() *server.Options {
 	return &parsed
 }
 
-// reloadBroker stands in for the page's signal, because the broker runs in the test's process.
+// reloadBroker stands in for a signal, because the broker runs in the test's process.
 func (s *several) reloadBroker() {
 	s.t.Helper()
 	options := s.natsOptions.Clone()
@@ -122,23 +127,16 @@ func (s *several) reloadBroker() {
 
 func (s *several) natsAdmin() string { return "nats://admin:secret@" + s.broker.Addr() }
 
-func (s *several) freeAddr() string {
-	s.t.Helper()
-	addr, err := sandbox.FreeAddr(s.t.Context())
-	s.must(err)
-	return addr
-}
-
 func (s *several) createDatabase(service string) {
 	s.t.Helper()
-	s.open(severalPage, "Create the database")
+	s.open(severalReadme, "Create the database")
 	s.paste(loadFile(service), s.block("sh"))
 }
 
 // createOutbox lets the superuser grant REPLICATION, in place of a managed service.
 func (s *several) createOutbox(service string) {
 	s.t.Helper()
-	s.open(severalPage, "Create the outbox")
+	s.open(severalReadme, "Create the outbox")
 	if output := s.paste(loadFile(service), s.block("sh")); strings.Contains(output, "level=WARN") {
 		s.t.Errorf("the set-up of %s warns", service)
 	}

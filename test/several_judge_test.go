@@ -115,7 +115,7 @@ const noWait = "export RELAY_WAIT=0s"
 func (s *several) check() {
 	s.t.Helper()
 	handled := s.items()
-	s.open(severalPage, "Check")
+	s.open(severalReadme, "Check")
 	report := s.paste(noWait, s.block("sh"))
 	if n := strings.Count(report, "  BALANCED"); n != 7 {
 		s.t.Errorf("verify says BALANCED %d times, want 7: in each of three reports, and for each Name", n)

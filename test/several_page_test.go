@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/relay/relay/internal/text/typed"
+	"github.com/relay/relay/test/reference"
 )
 
 func exampleFile(t *testing.T, name string) string {
@@ -35,24 +36,20 @@ func TestSeveralServicesShowsItsExample(t *testing.T) {
 // The example's NATS users have the checklist's permissions under other names, and no others.
 func TestSeveralServicesHasTheChecklistsPermissions(t *testing.T) {
 	t.Parallel()
-	blocks := regexp.MustCompile(`(?ms)^permissions: \{.*?^\}`).FindAllString(manualPage(t, "production.md"), -1)
 	relay := func(stream, prefix string) string {
-		return strings.NewReplacer("OUTBOX", stream, "outbox", prefix).Replace(blocks[0])
+		return checklistPermissions(t, reference.Names{"STREAM": stream, "PREFIX": prefix})[0]
 	}
 	consumer := func(stream, name string) string {
-		return strings.NewReplacer("OUTBOX", stream, "shipping", name).Replace(blocks[1])
+		return checklistPermissions(t, reference.Names{"STREAM": stream, "CONSUMER": name})[1]
 	}
 	subjects := func(permissions string) []string {
 		quoted := regexp.MustCompile(`"[^"]+"`).FindAllString(permissions, -1)
 		return slices.Compact(slices.Sorted(slices.Values(quoted)))
 	}
-	page := &guide{t: t}
-	page.open(severalPage, "Add a producer")
-	conf := exampleFile(t, "nats.conf") + page.block("text")
+	conf := exampleFile(t, "nats.conf")
 	for user, permissions := range map[string]string{
 		"orders_relay":   relay("ORDERS", "orders"),
 		"payments_relay": relay("PAYMENTS", "payments"),
-		"shipping_relay": relay("SHIPPING", "shipping"),
 		"payments":       consumer("ORDERS", "payments"),
 		"overview":       consumer("ORDERS", "overview_orders") + consumer("PAYMENTS", "overview_payments"),
 	} {
@@ -71,7 +68,7 @@ func TestSeveralServicesLimitsEachStream(t *testing.T) {
 		t.Fatal(err)
 	}
 	var reserved int64
-	for _, file := range []string{"orders.env", "payments.env", "payments.env"} { // the page copies the last one
+	for _, file := range []string{"orders.env", "payments.env"} {
 		limit := regexp.MustCompile(`RELAY_MAX_BYTES=(\w+)`).FindStringSubmatch(exampleFile(t, file))
 		if limit == nil {
 			t.Fatalf("%s has no limit for its stream", file)
@@ -87,16 +84,12 @@ func TestSeveralServicesLimitsEachStream(t *testing.T) {
 	}
 }
 
-// The page's roles have the checklist's grants under other names, and no others.
+// The example's roles have the checklist's privileges on tables and sequences, and no others.
 func TestSeveralServicesHasTheChecklistsGrants(t *testing.T) {
 	t.Parallel()
-	grant := regexp.MustCompile(`(?m)^GRANT .*`)
-	reader := &guide{t: t}
-	reader.open("production.md", "Grant the privileges")
-	want := grant.FindAllString(reader.block("sql")+"\n"+reader.block("sql"), -1)
-	reader.open(severalPage, "Create the outbox")
-	renamed := strings.NewReplacer("${SERVICE}_", "", "$SERVICE", "app").Replace(reader.block("sh"))
-	if got := grant.FindAllString(renamed, -1); len(got) == 0 || !slices.Equal(got, want) {
-		t.Errorf("the page grants %q, and the checklist %q", got, want)
+	checklist := reference.Checklist(t, reference.Names{"DELIVERY_ROLE": "${SERVICE}_relay", "APP_ROLE": "$SERVICE"})
+	want := tableGrants(section(t, checklist, "Grant the privileges"))
+	if got := tableGrants(exampleFile(t, "README.md")); len(got) == 0 || !slices.Equal(got, want) {
+		t.Errorf("the example grants %q, and the checklist %q", got, want)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -14,39 +13,29 @@ import (
 	"github.com/relay/relay/test/rig"
 )
 
-// terminal pastes the manual's commands into a real shell, in a copy of examples/services.
+// terminal pastes the manual's commands into a real shell, in a folder of its own.
 type terminal struct {
 	*guide
 	dir string
 }
 
-// newTerminal puts relay and the example's program into the shell's PATH.
-func newTerminal(t *testing.T, services string) *terminal {
+// newTerminal puts relay and some other programs into the shell's PATH.
+func newTerminal(t *testing.T, programs ...string) *terminal {
 	t.Helper()
 	if _, err := exec.LookPath("psql"); err != nil {
 		t.Fatalf("install psql (apt install postgresql-client, brew install libpq): %v", err)
 	}
 	s := &terminal{guide: &guide{t: t}, dir: t.TempDir()}
-	s.must(os.CopyFS(s.dir, os.DirFS("../examples/services")))
 	self, err := os.Executable()
 	s.must(err)
 	bin := t.TempDir()
 	script := fmt.Sprintf("#!/bin/sh\n%s=relay exec '%s' \"$@\"\n", rig.ChildEnv, self)
 	s.must(os.WriteFile(filepath.Join(bin, "relay"), []byte(script), 0o700))
-	s.must(os.Symlink(services, filepath.Join(bin, "services")))
+	for _, program := range programs {
+		s.must(os.Symlink(program, filepath.Join(bin, filepath.Base(program))))
+	}
 	s.env = []string{"PATH=" + bin + ":" + os.Getenv("PATH")}
 	return s
-}
-
-// block reads on to the next code block of a language, and returns its text without the indentation of a list.
-func (g *guide) block(language string) string {
-	g.t.Helper()
-	found := regexp.MustCompile("(?s)\n( *)```" + language + "(\n.*?)\n *```").FindStringSubmatch(g.rest)
-	if found == nil {
-		g.t.Fatalf("the section has no further block of %s", language)
-	}
-	_, g.rest, _ = strings.Cut(g.rest, found[0])
-	return strings.TrimSpace(strings.ReplaceAll(found[2], "\n"+found[1], "\n"))
 }
 
 // try runs lines in one shell, which ends at the first command that fails.
@@ -115,5 +104,17 @@ func (s *terminal) edit(name, old, replacement string) {
 	if !strings.Contains(text, old) {
 		s.t.Fatalf("%s has no %q", name, old)
 	}
-	s.must(os.WriteFile(filepath.Join(s.dir, name), []byte(strings.ReplaceAll(text, old, replacement)), 0o600))
+	s.writeFile(name, strings.ReplaceAll(text, old, replacement))
+}
+
+func (s *terminal) writeFile(name, text string) {
+	s.t.Helper()
+	s.must(os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
+}
+
+func (s *terminal) freeAddr() string {
+	s.t.Helper()
+	addr, err := sandbox.FreeAddr(s.t.Context())
+	s.must(err)
+	return addr
 }

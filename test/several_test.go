@@ -24,7 +24,6 @@ func TestSeveralServices(t *testing.T) {
 			s.isHealthy("payments", "PAYMENTS")
 
 			s.killEachProcess()
-			s.addProducer()
 			s.replay()
 			s.startLate()
 			since := s.sendAgain()
@@ -40,7 +39,7 @@ func (s *several) isHealthy(service, stream string) {
 	if !strings.Contains(status, service+"_relay") || !strings.Contains(status, stream) {
 		s.t.Errorf("the status of %s is:\n%s", service, status)
 	}
-	s.open(severalPage, "Check")
+	s.open(severalReadme, "Check")
 	report := s.paste(loadFile(service), s.quoted("relay doctor --production")+" --json")
 	if regexp.MustCompile(`"status": ?"(warn|fail)`).MatchString(report) {
 		s.t.Errorf("doctor complains about %s", service)
@@ -70,37 +69,4 @@ func (s *several) killEachProcess() {
 	s.stop(runOrders)
 	s.judge("the kills")
 	s.check()
-}
-
-// addProducer adds shipping on the server of payments.
-func (s *several) addProducer() {
-	s.t.Helper()
-	steps := &guide{t: s.t}
-	steps.open(severalPage, "Add a producer")
-	s.paste(steps.block("sh"))
-	s.edit("shipping.env", "127.0.0.1:9466", s.freeAddr())
-	s.servers["shipping"] = s.servers["payments"]
-
-	const admin = "{user: admin, password: secret}\n"
-	s.edit("nats.conf", admin, admin+steps.block("text")+"\n")
-	if signal := steps.block("sh"); signal != `kill -HUP "$(cat nats.pid)"` {
-		s.t.Fatalf("the page reloads NATS with %s", signal)
-	}
-	s.reloadBroker()
-
-	s.createDatabase("shipping")
-	s.createOutbox("shipping")
-	s.start(steps.block("sh"))
-	s.eventually(loadFile("shipping"), "relay status")
-	lines := strings.Split(steps.block("sh"), "\n")
-	load, emit, verify := lines[0], lines[1], lines[2]
-	s.paste(load, emit)
-	s.awaitStored("SHIPPING", 1)
-	if report := s.paste(load, noWait, verify); !strings.Contains(report, "  BALANCED") {
-		s.t.Error("the report of shipping does not say BALANCED")
-	}
-	s.isHealthy("shipping", "SHIPPING")
-	if n := s.stream("SHIPPING").CachedInfo().State.Msgs; n != 1 {
-		s.t.Errorf("SHIPPING has %d messages, want 1", n)
-	}
 }

@@ -16,15 +16,15 @@ import (
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/relaytest"
+	"github.com/relay/relay/test/reference"
 )
 
 // testFramework gives a consumer five events, of which one is processed already and one fails at its first delivery.
 // The consumer's NATS user has only the permissions of the production checklist.
 func testFramework(t *testing.T, start func(db *pgxpool.Pool, natsURL string)) (*pgxpool.Pool, jetstream.Stream) {
 	t.Helper()
-	checklist, err := os.ReadFile("../../docs/production.md")
-	check(t, err)
-	broker := sandbox.NATSWithPermissions(t, string(checklist))
+	checklist := reference.Checklist(t, nil)
+	broker := sandbox.NATSWithPermissions(t, checklist)
 	db, config := servers(t)
 	config.NATS.URL = "nats://admin:secret@" + broker.Addr()
 	config.MaxBytes = 1 << 20
@@ -32,7 +32,7 @@ func testFramework(t *testing.T, start func(db *pgxpool.Pool, natsURL string)) (
 	for range 5 {
 		check(t, pgx.BeginFunc(t.Context(), db, func(tx pgx.Tx) error { return Place(t.Context(), tx, "ann") }))
 	}
-	_, err = db.Exec(t.Context(), `INSERT INTO processed_events (consumer, event_id) VALUES ('shipping', $1)`, relay.Published(t)[1].ID)
+	_, err := db.Exec(t.Context(), `INSERT INTO processed_events (consumer, event_id) VALUES ('shipping', $1)`, relay.Published(t)[1].ID)
 	check(t, err)
 	_, err = db.Exec(t.Context(), `CREATE SEQUENCE attempts; ALTER TABLE shipments ADD n serial, ADD CHECK (nextval('attempts') <> 2)`)
 	check(t, err)

@@ -16,6 +16,7 @@ import (
 	"github.com/relay/relay/examples/orders/shipping"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
+	"github.com/relay/relay/test/reference"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
@@ -52,7 +53,7 @@ func openShopWithoutTables(t *testing.T, cfg harness.Config) *shop {
 // may read the stream OUTBOX only through the given JetStream consumer.
 func openRestrictedShop(t *testing.T, consumer string) *shop {
 	t.Helper()
-	checklist := strings.ReplaceAll(string(readPage(t, "production.md")), "OUTBOX.shipping", "OUTBOX."+consumer)
+	checklist := reference.Checklist(t, reference.Names{"CONSUMER": consumer})
 	broker := sandbox.NATSWithPermissions(t, checklist)
 	return openShopWithoutTables(t, harness.Config{
 		NATSURL: "nats://admin:secret@" + broker.Addr(), NATSAddr: broker.Addr(), StreamName: "OUTBOX",

@@ -1,4 +1,4 @@
-// Command services has three services, each with a database of its own. docs/several-services.md sets them up.
+// Command services has three services, each with a database of its own. README.md sets them up.
 //
 //	services orders     adds an item to a random order ten times a second, and emits an event for each item
 //	services payments   charges each item, and emits a follow-up event

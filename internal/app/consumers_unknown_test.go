@@ -2,28 +2,25 @@ package app
 
 import (
 	"encoding/json"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/reference"
 )
 
 // Without one of the checklist's permissions no consumer raises an alert. status and doctor say so, and their exit
 // codes stay, because relay still delivers.
 func TestStatusAndDoctorSayWhyTheConsumersAreUnknown(t *testing.T) {
 	t.Parallel()
-	checklist, err := os.ReadFile("../../docs/production.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	checklist := reference.Checklist(t, nil)
 	const list = "$JS.API.CONSUMER.LIST.OUTBOX"
 	for name, refused := range map[string]bool{"allowed": false, "refused": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			text := string(checklist)
+			text := checklist
 			if refused {
 				text = strings.ReplaceAll(text, list, "other")
 			}

@@ -1,32 +1,25 @@
 package app
 
 import (
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/relay/relay/test/reference"
 )
 
 // checklistCommand returns the production checklist's line for a command, without its connections, which the help's
-// examples take from variables. The stream's size is the checklist's own example.
+// examples take from variables, and without its names. The stream's size is the checklist's own example.
 func checklistCommand(t *testing.T, command string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/production.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	line := regexp.MustCompile("(?m)(?:^|`)(" + command + " --[^`|\n]+)").FindSubmatch(page)
+	page := reference.Checklist(t, nil)
+	line := regexp.MustCompile("(?m)(?:^|[`(])(" + command + " --[^`)\n]+)").FindStringSubmatch(page)
 	if line == nil {
 		t.Fatalf("the checklist does not run %s", command)
 	}
-	connection := regexp.MustCompile(` --(database|nats)-url \S+`)
-	size := regexp.MustCompile("`STREAM_BYTES` .* such as `(\\w+)`").FindSubmatch(page)
-	if size == nil {
-		t.Fatal("the checklist has no example of STREAM_BYTES")
-	}
-	sized := strings.ReplaceAll(string(line[1]), `"$STREAM_BYTES"`, string(size[1]))
-	return strings.TrimSpace(connection.ReplaceAllString(sized, ""))
+	omitted := regexp.MustCompile(` --(database-url|nats-url|table|publication|stream|subject) \S+|"`)
+	return omitted.ReplaceAllString(line[1], "")
 }
 
 func TestHelpShowsTheChecklistsCommands(t *testing.T) {

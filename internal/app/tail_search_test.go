@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/test/reference"
 )
 
 // oddAggregates are valid aggregates that a shell, a terminal or a parser of flags could take for something else.
@@ -35,11 +35,8 @@ type searched struct {
 
 func newSearched(t *testing.T) *searched {
 	t.Helper()
-	checklist, err := os.ReadFile("../../docs/production.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	broker := sandbox.NATSWithPermissions(t, string(checklist))
+	checklist := reference.Checklist(t, nil)
+	broker := sandbox.NATSWithPermissions(t, checklist)
 	nc, err := nats.Connect(broker.URL(), nats.UserInfo("admin", "secret"), nats.Timeout(sandbox.Patience),
 		nats.ReconnectWait(10*time.Millisecond), nats.MaxReconnects(-1))
 	if err != nil {

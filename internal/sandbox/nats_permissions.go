@@ -8,19 +8,20 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// ChecklistUsers returns the list "users" of a NATS server's configuration. The users relay and shipping have the
-// permissions that the text of docs/production.md gives them, and admin has all. Each has the password "secret".
+// ChecklistUsers returns the list "users" of a NATS server's configuration. The users relay, shipping and watcher
+// have the permissions that the text of reference.Checklist gives them, and admin has all. Each has the password "secret".
 func ChecklistUsers(t testing.TB, checklist string) string {
 	t.Helper()
 	blocks := regexp.MustCompile(`(?ms)^permissions: \{.*?^\}`).FindAllString(checklist, -1)
-	if len(blocks) != 2 {
-		t.Fatalf("the checklist has permissions for %d users, want 2", len(blocks))
+	if len(blocks) != 3 {
+		t.Fatalf("the checklist has permissions for %d users, want 3", len(blocks))
 	}
 	return fmt.Sprintf(`users: [
 		{user: admin, password: secret}
 		{user: relay, password: secret, %s}
 		{user: shipping, password: secret, %s}
-	]`, blocks[0], blocks[1])
+		{user: watcher, password: secret, %s}
+	]`, blocks[0], blocks[1], blocks[2])
 }
 
 // NATSWithPermissions starts a server with the [ChecklistUsers], which ends with the test. It has the given

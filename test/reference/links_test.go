@@ -37,7 +37,7 @@ func TestLinksWorkInTheArchive(t *testing.T) {
 		t.Fatalf("the archive has %v: adapt shipped", sources)
 	}
 	link := regexp.MustCompile(`(?:\]\(|src=")([^)":#]*)(?:#([^)"]+))?[)"]`)
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "examples/*/README.md"} {
 		pages, err := fs.Glob(os.DirFS(root), pattern)
 		if err != nil || len(pages) == 0 {
 			t.Fatalf("no page matches %s: %v", pattern, err)

@@ -1,4 +1,5 @@
 // Package reference renders the generated pages of docs/reference, for the tests of the packages that they describe.
+// It also reads the code blocks of the manual, for the tests that run them.
 package reference
 
 import (
@@ -11,14 +12,14 @@ import (
 	"testing"
 )
 
-// root is the module's folder, seen from the package under test.
-var root = moduleFolder()
+// root is the repository's folder, seen from the package under test.
+var root = repositoryFolder()
 
-func moduleFolder() string {
-	const deepest = 8 // outside the module, the caller's own error then names a path
+func repositoryFolder() string {
+	const deepest = 8 // outside the repository, the caller's own error then names a path
 	folder := "."
 	for range deepest {
-		if _, err := os.Stat(filepath.Join(folder, "go.mod")); err == nil {
+		if _, err := os.Stat(filepath.Join(folder, "CONTRIBUTING.md")); err == nil {
 			break
 		}
 		folder = filepath.Join(folder, "..")
