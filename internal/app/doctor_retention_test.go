@@ -42,7 +42,10 @@ func TestDoctorWarnsOfForeignKeys(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	w := newWorld(t)
-	for _, action := range []string{"", "ON DELETE CASCADE", "ON DELETE SET NULL", "ON DELETE SET DEFAULT", "ON DELETE SET NULL NOT NULL"} {
+	for _, action := range []string{
+		"", "ON DELETE CASCADE", "ON DELETE SET NULL", "ON DELETE SET NULL NOT NULL",
+		"ON DELETE SET DEFAULT", "ON DELETE SET DEFAULT DEFAULT gen_random_uuid()",
+	} {
 		w.insert(1)
 		w.script(`CREATE TABLE "Jobs" (event uuid CONSTRAINT "it's a key" REFERENCES outbox ` + action + `);
 			INSERT INTO "Jobs" SELECT id FROM outbox`)
@@ -90,14 +93,7 @@ func TestFixesLetRetentionRun(t *testing.T) {
 	shows(t, result{stdout: w.productionFinding(finding.RetentionOff).Text}, "nothing tells the age")
 	w.pasteSQLOf(w.productionFinding(finding.TimeMissing).Fix)
 
-	role := sandbox.Name(t)
-	w.script(`CREATE ROLE ` + role + ` LOGIN REPLICATION PASSWORD 'secret';` + state.GrantSQL(role))
-	address, err := url.Parse(w.database)
-	if err != nil {
-		t.Fatal(err)
-	}
-	address.User = url.UserPassword(role, "secret")
-	w.env = append(w.env, "DATABASE_URL="+address.String())
+	w.useRoleWithoutTables()
 	w.exec(`INSERT INTO booking.events VALUES (gen_random_uuid(), 'order', '{}', now() - interval '4 days')`)
 	w.startRelay()
 
@@ -109,4 +105,38 @@ func TestFixesLetRetentionRun(t *testing.T) {
 	shows(t, relay(t, w.env, prune), "permission denied for table events_0")
 	w.pasteSQLOf(found.Fix)
 	shows(t, w.must(prune), "1 row")
+}
+
+// useRoleWithoutTables gives the commands a role that has only REPLICATION and relay_state.
+func (w *world) useRoleWithoutTables() string {
+	role := sandbox.Name(w.t)
+	w.script(`CREATE ROLE ` + role + ` LOGIN REPLICATION PASSWORD 'secret';` + state.GrantSQL(role))
+	address, err := url.Parse(w.database)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	address.User = url.UserPassword(role, "secret")
+	w.env = append(w.env, "DATABASE_URL="+address.String())
+	return role
+}
+
+func TestDoctorWarnsOfPartitionsThatRetentionCannotDrop(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := newBareWorld(t, sandbox.Database(t), sandbox.JetStream(t).URL())
+	w.script(`CREATE TABLE outbox (id uuid NOT NULL, topic text NOT NULL, payload jsonb NOT NULL, created_at timestamptz NOT NULL)
+			PARTITION BY RANGE (created_at);
+		CREATE TABLE january PARTITION OF outbox FOR VALUES FROM ('2020-01-01') TO ('2020-02-01');
+		CREATE TABLE rest PARTITION OF outbox FOR VALUES FROM ('2020-02-01') TO (MAXVALUE)`)
+	w.must("setup")
+	role := w.useRoleWithoutTables()
+	w.exec(`GRANT SELECT, DELETE ON outbox TO ` + role)
+	shows(t, result{stdout: w.productionFinding(finding.RetentionOff).Text},
+		"may not drop the partitions of public.outbox", "may not delete rows of public.rest")
+	for _, table := range []string{"outbox", "january", "rest"} {
+		w.exec(`ALTER TABLE ` + table + ` OWNER TO ` + role)
+	}
+	if found := w.productionFinding(finding.RetentionOff); found.Text != "" {
+		t.Error(found.Text)
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -70,7 +69,7 @@ func (p Pipeline) pruneError(table outbox.Table, err error) *finding.Error {
 		grants := sqlfix.GrantOnTable("SELECT, DELETE", table.Schema, table.Name, p.Database.User)
 		return &finding.Error{
 			Code: finding.RetentionFailed, Err: err, Text: fmt.Sprintf("%s table %s: %s", doing, table, denied.Message),
-			Fix: strings.Replace(grants, ";\n", "; ", 1), // on one line, so that it can be pasted from a log
+			Fix: sqlfix.Noted(grants, "if the table has partitions, also on each of them"),
 		}
 	}
 	var fix string

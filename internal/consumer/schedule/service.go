@@ -62,7 +62,7 @@ func (s *Service) Begin(v View, wentBack bool) {
 	}
 	for durable, acked := range v.Acked {
 		before, known := earlier.Acked[durable]
-		if !known {
+		if !known || acked < before { // the consumer is new to the watcher, or has begun again
 			before = acked - min(acked, 1)
 		}
 		s.markAcks(before, acked)

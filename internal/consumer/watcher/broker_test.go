@@ -1,6 +1,7 @@
 package watcher
 
 import (
+	"crypto/tls"
 	"errors"
 	"os"
 	"path/filepath"
@@ -12,6 +13,19 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/stream"
 )
+
+func TestUntrustedBrokerEndsTheStart(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	certificate, _, err := sandbox.Certificate()
+	s.check(err)
+	opts := &server.Options{TLSConfig: &tls.Config{Certificates: []tls.Certificate{certificate}}}
+	s.nats.URL = sandbox.NATSServer(t, opts).ClientURL()
+	s.restart()
+	if err := s.watcher.step(s.context()); !untrusted(err) {
+		t.Errorf("a start without the authority's certificate: %v", err)
+	}
+}
 
 func TestUserOfTheManual(t *testing.T) {
 	t.Parallel()

@@ -1,7 +1,7 @@
 package watcher
 
 import (
-	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 
@@ -22,7 +22,8 @@ var (
 
 // untrusted reports whether a server's certificate has failed its check.
 func untrusted(err error) bool {
-	return errors.As(err, new(*tls.CertificateVerificationError))
+	return errors.As(err, new(x509.UnknownAuthorityError)) || errors.As(err, new(x509.CertificateInvalidError)) ||
+		errors.As(err, new(x509.HostnameError))
 }
 
 // explain adds what the watcher was doing to an error of PostgreSQL. PgBouncer has one SQLSTATE for all its refusals,

@@ -69,10 +69,8 @@ type TableFacts struct {
 	CheckRaw      bool `json:"check_raw"`   // its definition has control characters
 	CheckCalls    bool `json:"check_calls"` // it calls a function that is not built in
 	IDKey         bool `json:"id_key"`      // a unique index on id, or with id in a partitioned table
-	Partitioned   bool `json:"partitioned"`
 
-	ForeignKeys []foreignKey   `json:"foreign_keys"`
-	Undeletable []outbox.Table `json:"undeletable"` // see undeletableSQL
+	retentionFacts
 
 	Payload    *PayloadSample `json:"-"` // nil if it could not be read
 	PayloadErr error          `json:"-"`
@@ -120,9 +118,6 @@ SELECT jsonb_build_object(
 	'superuser_grants', (SELECT jsonb_agg(jsonb_build_object('role', pg_get_userbyid(roleid), 'grantor', pg_get_userbyid(grantor)))
 		FROM pg_auth_members WHERE pg_get_userbyid(member) = current_user
 		AND EXISTS (SELECT FROM pg_roles r WHERE r.rolsuper AND pg_has_role(roleid, r.oid, 'MEMBER'))),
-	'foreign_keys', ` + foreignKeysSQL + `,
-	'undeletable', ` + undeletableSQL + `,
-	'partitioned', EXISTS (SELECT FROM t WHERE t.relkind = 'p'),
 	'check', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
 		WHERE k.contype = 'c' AND k.conname = '` + outbox.CheckName + `'),
 	'check_outdated', (SELECT coalesce(bool_or(` + fit.OutdatedSQL + `), false)
@@ -133,7 +128,8 @@ SELECT jsonb_build_object(
 		WHERE k.conname = '` + outbox.CheckName + `' AND d.classid = k.tableoid AND d.refclassid = 'pg_proc'::regclass),
 	'id_key', EXISTS (SELECT FROM t JOIN pg_index i ON i.indrelid = t.oid JOIN pg_attribute a ON a.attrelid = t.oid
 		WHERE a.attname = $4::name AND i.indisunique AND i.indisvalid AND i.indpred IS NULL
-		AND (i.indnkeyatts = 1 OR t.relkind = 'p' OR t.relispartition) AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])))`
+		AND (i.indnkeyatts = 1 OR t.relkind = 'p' OR t.relispartition) AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]))
+) || ` + retentionFactsSQL
 
 // examinePostgres gathers PostgreSQL's answers for doctor, and changes nothing. For a moment it opens a replication
 // connection; it touches no slot. It reads a bounded sample of the payloads of each table.
@@ -193,7 +189,8 @@ func (e *Postgres) askTables(ctx context.Context, conn *pgx.Conn, cfg slot.Confi
 func (e *Postgres) ask(ctx context.Context, conn *pgx.Conn, cfg slot.Config) error {
 	var doc []byte
 	err := conn.QueryRow(ctx, examineSQL, pgx.QueryExecModeExec, cfg.Table.Schema, cfg.Table.Name,
-		int64(conn.PgConn().PID()), cfg.Layout.Column(outbox.ColumnID), proposedRole(cfg, e.Role), cfg.Slot).Scan(&doc)
+		int64(conn.PgConn().PID()), cfg.Layout.Column(outbox.ColumnID), proposedRole(cfg, e.Role), cfg.Slot,
+		cfg.Layout.Column(outbox.ColumnCreatedAt)).Scan(&doc)
 	if err != nil {
 		return fmt.Errorf("examine the server: %w", err)
 	}

@@ -53,15 +53,12 @@ func (e Postgres) ownRoleFix(cfg slot.Config) string {
 		"GRANT pg_monitor TO " + role + ";",
 		"GRANT CONNECT ON DATABASE " + pgx.Identifier{e.Database}.Sanitize() + " TO " + role + ";",
 	}
-	partitioned := false
-	for cfg, table := range e.each(cfg) {
-		partitioned = partitioned || table.Partitioned
+	for cfg := range e.each(cfg) {
 		lines = append(lines, sqlfix.GrantOnTable("SELECT, DELETE", cfg.Table.Schema, cfg.Table.Name, name))
 	}
 	lines = append(lines, state.GrantSQL(name), "then "+useRoleFix(name)+", and of doctor")
-	if partitioned {
-		lines = append(lines, "run doctor with that role before you restart the relays: it says what the role needs to add partitions")
-	}
+	lines = append(lines, "run doctor with that role before you restart the relays: "+
+		"it says what the role needs to add partitions, or to pass row-level security")
 	return strings.Join(lines, "\n")
 }
 
@@ -71,12 +68,14 @@ func useRoleFix(role string) string {
 
 // leaveSuperusersFix returns the statements that end the memberships through which the role can act as a superuser.
 func (e Postgres) leaveSuperusersFix() string {
-	lines := []string{"first give " + e.Role + " the checklist's own grants, because it loses what it has inherited: docs/production.md"}
+	var lines []string
 	for _, m := range e.SuperuserGrants {
 		revoke := "REVOKE " + pgx.Identifier{m.Role}.Sanitize() + " FROM " + pgx.Identifier{e.Role}.Sanitize() +
 			" GRANTED BY " + pgx.Identifier{m.Grantor}.Sanitize() + ";"
 		lines = append(lines, sqlfix.Noted(revoke, sqlfix.AsSuperuser))
 	}
+	lines = append(lines, "then run doctor again at once, because the role loses what it has inherited: "+
+		"if it can no longer add partitions, inserts fail when those end")
 	return strings.Join(lines, "\n")
 }
 

@@ -8,7 +8,6 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/evidence/rowset"
 	"github.com/relay/relay/internal/text/sqlfix"
-	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 )
 
@@ -119,26 +118,17 @@ func (f checklistFacts) judgeRetention() (l finding.List) {
 	case !o.none():
 		l.Add(finding.Warn, about, finding.RetentionOff, o.fix(),
 			"%s: the outbox grows for ever, unless you have scheduled relay outbox prune, which doctor cannot see", o.text())
-	case f.leader != nil:
+	case f.leader != nil && !f.leadsAsOther():
 		l.OK(about, "the last leader had --retention")
 	}
 	return l
 }
 
-// undeletableSQL is the expression for the table t and its partitions, as far as the role may not delete from them.
-// Retention names each partition, so a grant on the table does not do. Partitions by created_at are left to
-// checkPartitions, because retention drops those.
-const undeletableSQL = `(WITH RECURSIVE tree AS (
-			SELECT oid FROM t
-			UNION ALL SELECT inhrelid FROM tree JOIN pg_inherits ON inhparent = tree.oid
-				JOIN pg_partitioned_table p ON partrelid = tree.oid
-			WHERE NOT EXISTS (SELECT FROM t JOIN pg_attribute ON attrelid = t.oid
-				WHERE t.oid = partrelid AND partstrat = 'r' AND attnum = partattrs[0] AND attname = '` + outbox.ColumnCreatedAt + `'))
-		SELECT jsonb_agg(jsonb_build_object('schema', nspname, 'name', relname) ORDER BY c.oid)
-		FROM tree JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespace
-		WHERE NOT (has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND has_table_privilege(c.oid, 'DELETE')))`
-
 func (o *obstacles) addUndeletable(one Postgres) {
+	if one.Undroppable {
+		o.add("give the table and its partitions to a role that is no administrator, and make "+one.Role+" its member: "+
+			"docs/production.md#4-grant-the-privileges", "%s may not drop the partitions of %s", one.Role, one.Table.Name)
+	}
 	if len(one.Undeletable) == 0 {
 		return
 	}
