@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -32,7 +33,11 @@ func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool,
 	s.Config.Name = s.Name
 	cfg := s.Config.withDefaults()
 	lockedOut := func(err error) { stopWith(ctx, fail, cfg.Log, err) }
-	return inboxdb.OpenPool(ctx, config, cfg.Concurrency, s.ConfigurePool, cfg.Log, lockedOut)
+	pool, err := inboxdb.OpenPool(ctx, config, cfg.Concurrency, s.ConfigurePool, cfg.Log, lockedOut)
+	if errors.As(err, new(inboxdb.MisreadError)) {
+		return nil, fmt.Errorf("%w: %w", configError("read DatabaseURL"), err)
+	}
+	return pool, err
 }
 
 // ensureTables runs DDL if a table or its newest column is missing. If that fails beside the tables of an earlier

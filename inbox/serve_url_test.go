@@ -32,3 +32,20 @@ func TestServeRefusesAURLThatPgxWouldMisread(t *testing.T) {
 		}
 	}
 }
+
+// The pool does not connect until it is used.
+func TestConfigurePoolCanCorrectTheURL(t *testing.T) {
+	t.Parallel()
+	for url, configure := range map[string]func(*pgxpool.Config){
+		"host=db hostaddr=192.0.2.1": func(c *pgxpool.Config) { delete(c.ConnConfig.RuntimeParams, "hostaddr") },
+		"host=u@db sslmode=disable":  func(c *pgxpool.Config) { c.ConnConfig.Host = "db" },
+		"host=db":                    func(c *pgxpool.Config) { c.ConnConfig.Host = "for@a-dialer" },
+	} {
+		pool, err := Service{Name: "shipping", DatabaseURL: url, ConfigurePool: configure}.openPool(t.Context(), func(error) {})
+		if err != nil {
+			t.Errorf("%s: %v", url, err)
+			continue
+		}
+		pool.Close()
+	}
+}

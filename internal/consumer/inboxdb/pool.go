@@ -24,15 +24,20 @@ const (
 
 // OpenPool returns a pool for so many workers, without waiting for a connection. config is a database URL as pgx has
 // parsed it. configure can override the defaults, and may be nil. The pool calls lockedOut if PostgreSQL has refused
-// every login for a minute.
+// every login for a minute. If pgx has misread the URL and configure does not correct that, the error is a
+// [MisreadError].
 func OpenPool(
 	ctx context.Context, config *pgxpool.Config, workers int, configure func(*pgxpool.Config), log *slog.Logger,
 	lockedOut func(error),
 ) (*pgxpool.Pool, error) {
 	setPoolDefaults(ctx, config, workers)
 	files := newCredentials(config.ConnConfig, log)
+	urlIsMisread := misreading(config.ConnConfig) != ""
 	if configure != nil {
 		configure(config)
+	}
+	if reason := misreading(config.ConnConfig); urlIsMisread && reason != "" {
+		return nil, MisreadError(reason)
 	}
 	abandonBroken(config)
 

@@ -3,6 +3,7 @@ package inboxdb
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"regexp"
 	"strings"
 
@@ -30,33 +31,46 @@ var (
 	ownHostPair   = regexp.MustCompile(`\shost\s*=`)
 	// A slash in a password ends the host. The rest of the password and the real host are then in the database's name.
 	hostInPath = regexp.MustCompile(`^postgres(ql)?://[^/?]*:[^/?]*/[^?]*@[^?]*(/|:\d+(\?|$))`)
+	// If a user, a host and a port precede the first slash, the rest is really the database's name.
+	wholeAddress = regexp.MustCompile(`^\w+://[^/?]*@[^/?]+:\d+/`)
 	// After a slash and a question mark in a password, they are in the value of a parameter.
 	hostInValue = regexp.MustCompile(`@.*(/|:\d+$)`)
+	// After an empty value or a wrong separator, the password's pair is part of the previous value.
+	passwordPair = regexp.MustCompile(`(?is)(password|pwd)=.*`)
 
 	// pgx repeats parts of its input in quotes, or after these words.
 	quotedInput = regexp.MustCompile(`(?s)".*"|(value: |service: ).*`)
 )
 
-// ParseURL is pgxpool.ParseConfig, but refuses a string that pgx would misread. Its errors do not quote the string.
+// ParseURL is pgxpool.ParseConfig with errors that do not quote the string. [OpenPool] refuses what pgx has misread.
 func ParseURL(text string) (*pgxpool.Config, error) {
 	config, err := pgxpool.ParseConfig(text)
+	if errors.As(err, new(*fs.PathError)) {
+		return nil, redactedError{err}
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s", redactedError{err}, wantedForms)
-	}
-	if reason := misreading(text, config.ConnConfig); reason != "" {
-		return nil, fmt.Errorf("%s: %s", reason, wantedForms)
 	}
 	return config, nil
 }
 
-// misreading returns why parsed cannot be what the author of text has meant, or "".
-func misreading(text string, parsed *pgx.ConnConfig) string {
+// MisreadError says why pgx has not read a database URL as its author has meant it.
+type MisreadError string
+
+func (e MisreadError) Error() string { return string(e) + ": " + wantedForms }
+
+// misreading returns why parsed cannot be what the author of its string has meant, or "".
+func misreading(parsed *pgx.ConnConfig) string {
+	text := parsed.ConnString()
 	// Beside a host in libpq's syntax, the semicolons are part of a password.
 	if semicolonList.MatchString(text) && !ownHostPair.MatchString(text) {
 		return "its parameters are separated by semicolons"
 	}
-	if hostInPath.MatchString(text) {
+	if hostInPath.MatchString(text) && !wholeAddress.MatchString(text) {
 		return "its password seems to contain a slash"
+	}
+	if passwordPair.MatchString(parsed.User) || passwordPair.MatchString(parsed.Database) {
+		return "an empty value or a wrong separator makes the password part of the name of its user or database"
 	}
 	for key, value := range parsed.RuntimeParams {
 		if reason := misreadSetting(key, value); reason != "" {
@@ -101,7 +115,8 @@ func (e redactedError) Error() string {
 		blank.ConnString = ""
 		text = strings.TrimPrefix(blank.Error(), "cannot parse ``: ")
 	}
-	return quotedInput.ReplaceAllString(text, "${1}...")
+	text = quotedInput.ReplaceAllString(text, "${1}...")
+	return passwordPair.ReplaceAllString(text, "${1}=...")
 }
 
 func (e redactedError) Unwrap() error { return e.err }

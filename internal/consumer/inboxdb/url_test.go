@@ -12,7 +12,21 @@ import (
 
 const shop = "postgres://u:hunter2@db:5433/shop"
 
-// Nothing here connects.
+// openURL opens and closes a pool, which does not connect.
+func openURL(t *testing.T, text string) error {
+	t.Helper()
+	config, err := ParseURL(text)
+	if err != nil {
+		return err
+	}
+	pool, err := OpenPool(t.Context(), config, 1, nil, new(logBuffer).logger(), func(error) {})
+	if err != nil {
+		return err
+	}
+	pool.Close()
+	return nil
+}
+
 func TestParseURLNamesTheCauseWithoutThePassword(t *testing.T) {
 	t.Parallel()
 	const secure = shop + "?sslmode=require"
@@ -30,6 +44,11 @@ func TestParseURLNamesTheCauseWithoutThePassword(t *testing.T) {
 			"Host=db;Username=u;Password=hunter2", "host=/run/pg;password=hunter2", "user=u;password=hunter2;host=db",
 			"password=hunter2;host=db", "Database=shop;Password=hunter2",
 		},
+		"name of its user or database": {
+			"host=db user= password=hunter2 dbname=shop", "host=db dbname= password=hunter2", "postgres://db/shop&password=hunter2",
+			"postgres://db/shop;user=u;password=hunter2", "postgres://db/shop;PWD=hunter2",
+		},
+		"CA file":            {"host=db sslmode=verify-full sslrootcert= password=hunter2"},
 		"parameter Host":     {"Host=db password=hunter2", "Host=db; Password=hunter2"},
 		"parameter hostaddr": {"hostaddr=192.0.2.1 password=hunter2", "postgres:///shop?hostaddr=192.0.2.1"},
 		"name of a variable": {"DATABASE_URL=" + shop, `DATABASE_URL="` + shop + `"`},
@@ -42,7 +61,7 @@ func TestParseURLNamesTheCauseWithoutThePassword(t *testing.T) {
 		"no-such.pem":        {secure + "&sslrootcert=no-such.pem"},
 	} {
 		for _, text := range texts {
-			if _, err := ParseURL(text); err == nil || !strings.Contains(err.Error(), cause) || strings.Contains(err.Error(), "hunter2") {
+			if err := openURL(t, text); err == nil || !strings.Contains(err.Error(), cause) || strings.Contains(err.Error(), "hunter2") {
 				t.Errorf("%q: %v; want %q", text, err, cause)
 			}
 		}
@@ -59,9 +78,9 @@ func TestParseURLKeepsWhatWorks(t *testing.T) {
 		"postgres://u%40x:a?b;host=c@[::1]:1,h/d@e", "postgres://db:1/shop?user=u@x&password=a@b/c", shop + "%40a%2Fb",
 		shop + "?app.hook=https://u@h/x&application_name=https://u@h:1&options=-capp.x%3Da@b/c&app.größe=1",
 		" host = /run/a=b@c\nuser='' password=\n", "password=https://x host=h", "password=a;host=b host=h", "password=a; user=u",
-		"password='a;host=b'", "host=project:region:instance", `host=h search_path='"$user", public'`,
+		shop + "@a/b", "password='a;host=b'", "host=project:region:instance", `host=h search_path='"$user", public'`,
 	} {
-		if config, err := ParseURL(text); err != nil || config.ConnString() != text {
+		if err := openURL(t, text); err != nil {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
@@ -79,5 +98,13 @@ func TestUnreadableFileIsLoggedWithoutThePassword(t *testing.T) {
 	newCredentials(config.ConnConfig, log.logger()).reread(config.ConnConfig)
 	if text := log.String(); !strings.Contains(text, file) || strings.Contains(text, "hunter2") {
 		t.Error(text)
+	}
+}
+
+func TestMissingFileGetsNoAdviceOnSyntax(t *testing.T) {
+	t.Parallel()
+	_, err := ParseURL(shop + "?sslmode=require&sslrootcert=no-such.pem")
+	if !errors.Is(err, os.ErrNotExist) || strings.Contains(err.Error(), wantedForms) {
+		t.Error(err)
 	}
 }

@@ -27,6 +27,9 @@ func Parse(text string) (*pgx.ConnConfig, error) {
 	if err := s.translate(); err != nil {
 		return nil, err
 	}
+	if s.hasPasswordInAName() {
+		return nil, errPasswordInAName
+	}
 	if err := s.checkFiles(); err != nil {
 		return nil, err
 	}

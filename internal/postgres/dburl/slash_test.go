@@ -2,6 +2,7 @@ package dburl
 
 import (
 	"errors"
+	"strings"
 	"testing"
 )
 
@@ -19,6 +20,19 @@ func TestUnencodedSlashInAPassword(t *testing.T) {
 	} {
 		if config, err := Parse("postgres://db:5432/" + path); err != nil || config.Database != want {
 			t.Errorf("%s: want database %q: %v", path, want, err)
+		}
+	}
+}
+
+// After an empty value or a wrong separator, the password becomes part of a name, which logs and errors show.
+func TestPasswordInAnotherValue(t *testing.T) {
+	for _, text := range []string{
+		"host=db user= password=hunter2 dbname=shop", "host=db dbname= password=hunter2", "postgres://db/shop&password=hunter2",
+		"postgres://db/shop;user=u;password=hunter2", "jdbc:postgresql://db/shop?user=u;PWD=hunter2",
+		"host=db sslmode=verify-full sslrootcert= password=hunter2", "host=db passfile= password=hunter2",
+	} {
+		if _, err := Parse(text); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v", text, err)
 		}
 	}
 }

@@ -17,6 +17,9 @@ const maxParams = 256
 var errSyntax = errors.New("cannot be read (not shown, it may hold a password): want postgres://user:password@host:5432/database " +
 	"with special characters percent-encoded, or host=... dbname=... user=... password='...'")
 
+var errPasswordInAName = errors.New("the password is part of the name of a user, a database or a file: " +
+	"look for an empty value or a wrong separator before it")
+
 type dialect string
 
 const (
@@ -42,6 +45,7 @@ var (
 	schemes     = regexp.MustCompile(`^((jdbc|r2dbc):([\w-]+:)?)?(postgres|postgresql|postgis|pgsql|psql|pg|pgx5?|ecto)(\+\w+)?$`)
 	urlThenMore = regexp.MustCompile(`^["']?[\w+:-]+://\S*(\s+[#;]|\s*[\r\n])`)
 	hostInPath  = regexp.MustCompile(`@.*(/|:\d+$)`) // after a slash in a password, whose rest would be logged as the database
+	passwordKey = regexp.MustCompile(`(?i)(password|pwd)=`)
 	keyForm     = regexp.MustCompile(`^` + keyPattern + `$`)
 
 	keywordPair = regexp.MustCompile(`(?s)^\s*(` + keyPattern + `)\s*=\s*(?:'((?:\\.|[^\\'])*)'|((?:\\.?|[^\\\s'])(?:\\.?|[^\\\s])*)|$)\s*`)
@@ -241,4 +245,15 @@ func (s source) hasHost() bool {
 		hosts = s.part("hosts")
 	}
 	return !slices.ContainsFunc(strings.Split(hosts, ","), func(h string) bool { return h == "" || !given && h[0] == ':' })
+}
+
+// hasPasswordInAName reports whether the password's pair has become part of a name that logs and errors show, as in
+// "user= password=secret" or "postgres://db/shop&password=secret".
+func (s source) hasPasswordInAName() bool {
+	for _, key := range []string{"user", "dbname", "database", "passfile", "servicefile", "sslcert", "sslkey", "sslrootcert"} {
+		if name, _ := s.get(key); passwordKey.MatchString(name) {
+			return true
+		}
+	}
+	return passwordKey.MatchString(s.part("path"))
 }
