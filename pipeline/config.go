@@ -99,7 +99,7 @@ func (c Config) servers() (servers.Config, error) {
 	broker, badNATS := c.NATS.Resolve()
 	s, badSetup := c.setup().Apply(servers.Config{
 		Database: database, DatabaseURL: c.DatabaseURL, DatabaseGiven: c.DatabaseURL != "", BeforeConnect: c.BeforeConnect,
-		NATS: broker, Slot: slot.Config{Slot: cmp.Or(c.Slot, slot.DefaultSlot)},
+		NATS: broker, Slot: slot.Config{Slot: cmp.Or(c.Slot, slot.DefaultSlot), SlotOmitted: c.Slot == ""},
 	})
 	return s, errors.Join(badURL, badNATS, badSetup)
 }

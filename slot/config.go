@@ -28,6 +28,10 @@ type Config struct {
 	Layout      outbox.Layout  // of all of them
 
 	Table outbox.Table // the one that a statement or a question is about: see [State.Each]
+
+	// SlotOmitted means that the user has named no slot, so that Slot is the default. It changes only advice: see
+	// [State.NameAdvice].
+	SlotOmitted bool
 }
 
 // Column returns the table's column for a part of an event, quoted for a statement; "" if the table has none.

@@ -53,7 +53,7 @@ func (s State) JudgeNames(ctx context.Context, conn *pgx.Conn, cfg Config) error
 
 // NameAdvice returns the fix for a forgotten or misspelt --slot: the tables are set up, but with another slot, and
 // nothing records one of this name that this database can use. If all recorded slots belong to other databases, this
-// database is a copy, and the fix gives it a slot of its own. If the slot has the default name and none of the tables
+// database is a copy, and the fix gives it a slot of its own. If the user has named no slot and none of the tables
 // exists, the fix names the slots that the database is set up with. Otherwise the result is empty.
 func (s State) NameAdvice(cfg Config) string {
 	if s.ownSlot() {

@@ -7,11 +7,11 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// slotMayBeForgotten reports whether the configuration looks like that of a command without --slot, in a database that
-// has other names. Such a command finds no stored set-up, so its table is the default one, too. Whoever names another
-// slot for a missing table is about to add a second set-up.
+// slotMayBeForgotten reports whether a command without --slot may be in a database that has other names. Such a command
+// finds no stored set-up, so it looks for the default table, too. Whoever names a slot for a missing table, even the
+// default slot, is about to add a second set-up.
 func (s State) slotMayBeForgotten(cfg Config) bool {
-	return cfg.Slot == DefaultSlot && !s.ownSlot() && len(s.Tables) == 0
+	return cfg.SlotOmitted && !s.ownSlot() && len(s.Tables) == 0
 }
 
 // readOtherSlots returns the slots that a command without --slot may have meant: those in the record of the configured

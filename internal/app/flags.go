@@ -220,6 +220,8 @@ func (s *sharedSettings) read(r *reader, groups group) common {
 	c.Config, _ = c.given.Apply(c.Config) // readSetup has reported and removed the invalid values
 	if groups&groupSlot != 0 {
 		c.Slot.Slot = r.text(s.slot)
+		named, _ := r.lookUp(s.slot)
+		c.Slot.SlotOmitted = len(named) == 0
 		s.checkNames(r, c.Slot)
 	}
 	if groups&groupNATS != 0 {

@@ -73,6 +73,13 @@ func TestForgottenSlotWithATableOfItsOwn(t *testing.T) {
 			}
 			s.paste("relay doctor "+rightName, 0, "booking.outbox")
 			lacks(t, s.do("doctor --slot second", 3, "relay setup"), advice)
+			for _, command := range []string{"doctor", "status"} {
+				line := command + " --table billing.outbox"
+				lacks(t, s.do(line+" --slot outbox_relay", 3, "relay setup"), advice)
+				s.Slot = "outbox_relay" // as RELAY_SLOT
+				lacks(t, s.do(line, 3, "relay setup"), advice)
+				s.Slot = ""
+			}
 			s.login("REPLICATION")
 			s.do("setup", 1, advice)
 			s.url = w.Database
