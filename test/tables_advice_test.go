@@ -43,10 +43,18 @@ func TestOtherTables_UnsentType(t *testing.T) {
 	}
 	ignored := newExistingOutbox(t, table)
 	says(t, "doctor", ignored.expect(3, "relay doctor --subject 'outbox.{type}'"), "column topic of public.outbox may name")
-	says(t, "setup", ignored.expect(0, "relay setup"), "column_unsent")
+	warning := ignored.expect(0, "relay setup")
+	says(t, "setup", warning, "column_unsent")
 	if text := ignored.expect(0, "relay setup") + ignored.expect(0, "relay doctor"); strings.Contains(text, "kind of event") {
 		t.Errorf("an existing set-up gets the warning:\n%s", text)
 	}
+	// The setup that has warned has also stored the layout, and its advice must work after that.
+	advice := regexp.MustCompile(`if consumers need it.*`).FindString(warning)
+	flags := strings.Join(regexp.MustCompile(`--[\w-]+( '.*')?`).FindAllString(advice, -1), " ")
+	ignored.expect(0, "relay setup "+strings.Replace(flags, "NAME", "Type", 1))
+	ignored.write(1)
+	ignored.deliver()
+	ignored.expectEvents(1)
 
 	n := newExistingOutbox(t, table)
 	_, header, _ := strings.Cut(n.fixes(3, "relay doctor")[finding.ColumnUnsent], "--header ")

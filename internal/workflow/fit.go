@@ -47,6 +47,9 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 			if report.Proposes(f) { // the proposed command is for a table that has no slot yet
 				f.Fix = "relay doctor"
 			}
+			if f.Code == finding.ColumnUnsent && report.Fresh { // this setup goes on, and stores the layout without the column
+				f.Fix += ", and repeat this command with --change-setup"
+			}
 			p.Log.Warn("check the table before relay runs", "code", f.Code, "reason", f.Text, "fix", f.Fix)
 		}
 		return nil

@@ -99,6 +99,10 @@ func TestExamine(t *testing.T) {
 			name: "type beside the topic", ddl: `(id int, topic text, type text, payload text)`,
 			rows: `VALUES (1, 'flags', 'Deleted', '')`, codes: "column_unsent",
 		},
+		{
+			name: "type of Debezium", ddl: `(id uuid, aggregatetype text, aggregateid text, type text, payload jsonb)`,
+			given: "topic=aggregatetype aggregate_id=aggregateid", codes: "column_unsent",
+		},
 		{name: "type in an empty table", ddl: `(id int, topic text, type text, payload text)`, codes: "column_unsent"},
 		{name: "type that no row has", ddl: `(id int, topic text, type text, payload text)`, rows: `VALUES (1, 'a', NULL, '')`},
 		{name: "live type", live: true, ddl: `(id int, topic text, type text, payload text)`, rows: `VALUES (1, 'a', 'b', '')`},
