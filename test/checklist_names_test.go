@@ -40,7 +40,8 @@ func TestChecklistWithOwnNames(t *testing.T) {
 // could otherwise no longer insert.
 func (m *team) failLastGrant() {
 	m.t.Helper()
-	m.execAt(m.pg.URL(m.names["DATABASE"]), m.fill(`ALTER TABLE "$SCHEMA".$TABLE OWNER TO "$APP_ROLE"`))
+	m.execAt(m.pg.URL(m.names["DATABASE"]), m.fill(`ALTER TABLE "$SCHEMA".$TABLE ADD COLUMN number bigserial`),
+		m.fill(`ALTER TABLE "$SCHEMA".$TABLE OWNER TO "$APP_ROLE"`))
 	m.sql("administrator", "postgres", `GRANT "$APP_ROLE" TO CURRENT_USER`)
 	_, err := m.try(m.logins, "APP_ROLE=misspelt", m.pageBlock("OWNER TO"))
 	says(m.t, "the block", fmt.Sprint(err), `role "misspelt" does not exist`)
@@ -65,7 +66,10 @@ func (m *team) repeatSteps() {
 	_, err := writer.Exec(m.t.Context(), "BEGIN; "+m.fill(teamInsert))
 	m.must(err)
 	for _, words := range []string{"permissions:", "relay setup", "GRANT pg_monitor", "OWNER TO", "relay outbox ddl"} {
-		m.paste(m.asRelay(), m.pageBlock(words))
+		output := m.paste(m.asRelay(), "DELIVERY_PASSWORD=other", "{", m.pageBlock(words), "} 2>&1")
+		if strings.Contains(output, "a superuser must") {
+			m.t.Errorf("the block asks again for what is done:\n%s", output)
+		}
 	}
 	_, err = writer.Exec(m.t.Context(), "COMMIT")
 	m.must(err)

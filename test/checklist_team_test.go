@@ -64,7 +64,7 @@ func (s *tlsSite) newTeam(name string) *team {
 	s.must(os.Mkdir(m.names["SECRETS"], 0o700))
 	s.writeFile(name+"/pgpass", m.fill("*:*:*:$DELIVERY_ROLE:first1\n*:*:*:$WATCHER_ROLE:second2\n"))
 	s.writeFile(name+"/nats-password", "secret\n")
-	s.writeFile(name+"/watcher-password", "secret\n")
+	s.writeFile(name+m.fill("/nats-password-$WATCHER_USER"), "secret\n")
 
 	m.sql("administrator", "postgres", `CREATE ROLE "$MIGRATION_ROLE"; GRANT "$MIGRATION_ROLE" TO CURRENT_USER`)
 	m.createDatabase("$DATABASE", "$SCHEMA", "$APP_ROLE")

@@ -30,13 +30,7 @@ func readPage(t *testing.T, name string) page {
 // block returns the first code block that contains a text.
 func (p page) block(t *testing.T, with string) string {
 	t.Helper()
-	for _, block := range regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(string(p), -1) {
-		if strings.Contains(block[1], with) {
-			return strings.TrimSpace(block[1])
-		}
-	}
-	t.Fatalf("the page has no code block with %q", with)
-	return ""
+	return reference.BlockWith(t, string(p), with)
 }
 
 // table returns the rows of the table whose header begins with a text. Each row is the list of its code spans.

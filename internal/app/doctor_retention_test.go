@@ -139,4 +139,6 @@ func TestDoctorWarnsOfPartitionsThatRetentionCannotDrop(t *testing.T) {
 	if found := w.productionFinding(finding.RetentionOff); found.Text != "" {
 		t.Error(found.Text)
 	}
+	w.script(`CREATE SCHEMA old; ALTER TABLE january SET SCHEMA old`)
+	shows(t, result{stdout: w.productionFinding(finding.RetentionOff).Fix}, `GRANT USAGE ON SCHEMA "old"`)
 }

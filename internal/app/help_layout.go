@@ -87,7 +87,7 @@ var examples = map[string][]string{ //nolint:gochecknoglobals // constant
 	"relay accept":  {`relay accept --only "topic = 'order.test'"`},
 	"relay version": {"relay version --json"},
 
-	"relay inbox watch":     {exampleInbox, "relay inbox watch --listen :9474"},
+	"relay inbox watch":     {exampleInbox, "# It finds the streams of package inbox; for another consumer, add --stream:", "relay inbox watch"},
 	"relay inbox dead":      {exampleInbox, "relay inbox dead --consumer shipping"},
 	"relay inbox retry":     {exampleInbox, "relay inbox retry --consumer shipping --all"},
 	"relay inbox discard":   {exampleInbox, "relay inbox discard --consumer shipping \\", "  --event " + exampleID},

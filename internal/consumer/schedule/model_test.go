@@ -269,6 +269,16 @@ func TestFailoverOfAServiceThatIsBehindNeedsNoSweep(t *testing.T) {
 	}
 }
 
+func TestLastAckOfARecreatedConsumerIsDue(t *testing.T) {
+	t.Parallel()
+	var s Service
+	s.Begin(View{Basis: "old", First: 1, Last: 9000, Acked: map[string]uint64{"a": 9000}}, false)
+	s.Begin(View{Basis: "new", First: 1, Last: 9000, Acked: map[string]uint64{"a": 700}}, false)
+	if !s.Awaits(Due, BlockOf(700)) {
+		t.Error("its block waits for the sweep")
+	}
+}
+
 func TestJumpOfAnAckLeavesMostToTheSweep(t *testing.T) {
 	t.Parallel()
 	var s Service

@@ -112,7 +112,11 @@ func TestUntrustedCertificateEndsTheStart(t *testing.T) {
 	sandbox.Require(t, err)
 	t.Cleanup(func() { _ = pg.Close() })
 	s := newSceneOn(t, pg.URL("postgres"), sandbox.JetStream(t).URL(), sandbox.Name(t))
-	s.editURL(func(u *url.URL) { u.RawQuery = "sslmode=verify-full" })
+	_, authority, err := sandbox.Certificate()
+	s.check(err)
+	otherAuthority := filepath.Join(t.TempDir(), "ca.crt")
+	s.check(os.WriteFile(otherAuthority, authority, 0o600))
+	s.editURL(func(u *url.URL) { u.RawQuery = "sslmode=verify-ca&sslrootcert=" + url.QueryEscape(otherAuthority) })
 	s.restart()
 	if err := s.watcher.step(s.context()); err == nil || !strings.Contains(err.Error(), "certificate") {
 		t.Errorf("a start without the authority's certificate: %v", err)

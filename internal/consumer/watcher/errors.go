@@ -1,6 +1,7 @@
 package watcher
 
 import (
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -22,8 +23,9 @@ var (
 
 // untrusted reports whether a server's certificate has failed its check.
 func untrusted(err error) bool {
-	return errors.As(err, new(x509.UnknownAuthorityError)) || errors.As(err, new(x509.CertificateInvalidError)) ||
-		errors.As(err, new(x509.HostnameError))
+	// With sslmode=verify-ca, pgx checks the certificate by itself.
+	byDriver := errors.As(err, new(x509.UnknownAuthorityError)) || errors.As(err, new(x509.CertificateInvalidError))
+	return byDriver || errors.As(err, new(*tls.CertificateVerificationError))
 }
 
 // explain adds what the watcher was doing to an error of PostgreSQL. PgBouncer has one SQLSTATE for all its refusals,
@@ -52,7 +54,7 @@ func explainRead(where string, err error) error {
 		explained.Err = errors.Join(errNoInbox, err)
 		explained.Fix = "give the database of the service that consumes, with --inbox-url\n" +
 			"the role needs the inbox's schema in its search_path, and the privilege to use that schema\n" +
-			"relay outbox ddl --inbox  # prints the statements that add missing tables"
+			"if both are right, add the missing tables with the statements of relay outbox ddl --inbox"
 	case "42501": // insufficient_privilege, also for row-level security
 		explained.Fix = "give the role the watcher's grants, and BYPASSRLS if a table has row-level security"
 	}

@@ -38,8 +38,8 @@ const retentionFactsSQL = `(WITH RECURSIVE by_time AS (
 		'undroppable', EXISTS (SELECT FROM t, tree
 			WHERE dropped AND NOT (pg_has_role(t.relowner, 'USAGE') AND pg_has_role(tree.relowner, 'USAGE'))),
 		'undeletable', (SELECT jsonb_agg(jsonb_build_object('schema', nspname, 'name', relname) ORDER BY tree.oid)
-			FROM tree JOIN pg_namespace n ON n.oid = relnamespace WHERE NOT dropped AND NOT (has_schema_privilege(n.oid, 'USAGE')
-				AND has_table_privilege(tree.oid, 'SELECT') AND has_table_privilege(tree.oid, 'DELETE'))),
+			FROM tree JOIN pg_namespace n ON n.oid = relnamespace WHERE NOT has_schema_privilege(n.oid, 'USAGE')
+				OR NOT dropped AND NOT (has_table_privilege(tree.oid, 'SELECT') AND has_table_privilege(tree.oid, 'DELETE'))),
 		'foreign_keys', (SELECT jsonb_agg(jsonb_build_object('name', conname,
 				'table', jsonb_build_object('schema', nspname, 'name', c.relname),
 				'deletes', confdeltype = 'c',
