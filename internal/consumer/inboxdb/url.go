@@ -31,8 +31,8 @@ var (
 	ownHostPair   = regexp.MustCompile(`\shost\s*=`)
 	// A slash in a password ends the host. The rest of the password and the real host are then in the database's name.
 	hostInPath = regexp.MustCompile(`^postgres(ql)?://[^/?]*:[^/?]*/[^?]*@[^?]*(/|:\d+(\?|$))`)
-	// If a user, a host and a port precede the first slash, the rest is really the database's name.
-	wholeAddress = regexp.MustCompile(`^\w+://[^/?]*@[^/?]+:\d+/`)
+	// If a user, a password, a host and a port precede the first slash, the rest is really the database's name.
+	wholeAddress = regexp.MustCompile(`^\w+://[^/?@]*:[^/?]*@[^/?]+:\d+/`)
 	// After a slash and a question mark in a password, they are in the value of a parameter.
 	hostInValue = regexp.MustCompile(`@.*(/|:\d+$)`)
 	// After an empty value or a wrong separator, the password's pair is part of the previous value.

@@ -52,7 +52,7 @@ func TestParseURLNamesTheCauseWithoutThePassword(t *testing.T) {
 		"parameter Host":     {"Host=db password=hunter2", "Host=db; Password=hunter2"},
 		"parameter hostaddr": {"hostaddr=192.0.2.1 password=hunter2", "postgres:///shop?hostaddr=192.0.2.1"},
 		"name of a variable": {"DATABASE_URL=" + shop, `DATABASE_URL="` + shop + `"`},
-		"contain a slash":    {"postgres://u:12/hunter2@db/shop", "postgres://u:/hunter2@db:5432", "postgres://u:1/hunter2?a=b@db/shop"},
+		"contain a slash":    {"postgres://u:12/hunter2@db/shop", "postgres://u:/hunter2@db:5432", "postgres://u:1/hunter2?a=b@db/shop", "postgres://u@srv:12/hunter2@db:5432/shop"},
 		"no host name has":   {"postgres://u:a@hunter2@db/shop", "host=db,password=hunter2", "host=db; password=hunter2"},
 		"invalid port":       {"postgres://u:hunter2/a@db/shop", "password=hunter2; host=db; port=5433; database=shop"},
 		"sslmode is invalid": {shop + "?sslmode=no-verify", secure + "\n", "password = hunter2 host=db sslmode=Require"},
