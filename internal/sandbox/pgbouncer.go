@@ -66,8 +66,8 @@ func StartPgBouncer(ctx context.Context, databaseURL string, settings ...string)
 		return nil, err
 	}
 	return b, Until(ctx, adminLimit, "PgBouncer listens", func() (bool, error) {
-		if !b.process.Running() {
-			return true, fmt.Errorf("PgBouncer has ended: %s", b.process.Tail())
+		if err := b.Ended(); err != nil {
+			return true, err
 		}
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 		if err != nil {
@@ -75,6 +75,14 @@ func StartPgBouncer(ctx context.Context, databaseURL string, settings ...string)
 		}
 		return true, conn.Close()
 	})
+}
+
+// Ended returns an error with the end of the pooler's log, or nil while the pooler runs.
+func (b *PgBouncer) Ended() error {
+	if b.process.Running() {
+		return nil
+	}
+	return fmt.Errorf("PgBouncer has ended: %s", b.process.Tail())
 }
 
 // Close ends the pooler.

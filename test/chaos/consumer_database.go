@@ -76,6 +76,7 @@ func (m *market) startPooler(ctx context.Context) error {
 		return fmt.Errorf("start the pooler of this seed: %w", err)
 	}
 	m.closers = append(m.closers, pooler.Close)
+	m.pooler = pooler
 	m.servicesURL = pooler.URL + "&default_query_exec_mode=cache_describe"
 	return nil
 }

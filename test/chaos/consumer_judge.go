@@ -72,6 +72,9 @@ func (m *market) awaitEffects(ctx context.Context) error {
 		if !m.relay.Running() {
 			return false, errors.New("the relay has ended by itself")
 		}
+		if m.pooler != nil && m.pooler.Ended() != nil {
+			return false, m.pooler.Ended()
+		}
 		if m.maxAge > 0 && time.Since(began) > 2*m.maxAge {
 			return false, errors.New("the others have expired")
 		}

@@ -34,9 +34,10 @@ const consumerTables = `
 // fields do not change, and the writer, the operator and the faults share it.
 type market struct {
 	pg          *sandbox.Postgres
-	db          *pgxpool.Pool // never through the pooler
-	standby     *pgxpool.Pool // nil: there is none
-	servicesURL string        // of the database
+	db          *pgxpool.Pool      // never through the pooler
+	standby     *pgxpool.Pool      // nil: there is none
+	pooler      *sandbox.PgBouncer // nil without one
+	servicesURL string             // of the database
 	broker      *broker
 	maxAge      time.Duration // of the stream; 0: none
 
