@@ -303,6 +303,27 @@ func TestMessagesThatReturnToTheStreamAreCompared(t *testing.T) {
 	}
 }
 
+// The records of one transaction have one time, and a batch of held events can span many blocks.
+func TestEachBlockOfTheNewestTransactionIsAWitness(t *testing.T) {
+	t.Parallel()
+	batch := []uint64{100, 400, 700}
+	for _, lost := range batch {
+		m := swept(3000)
+		for _, sequence := range batch {
+			m.messages[sequence].commit = m.commits + 1
+		}
+		m.server++
+		m.settle()
+		m.messages[lost].commit = 0
+		for range batch {
+			m.round(unlimited, 0)
+		}
+		if got := m.schedule.Totals(); got.Lost != 1 {
+			t.Errorf("without the record of message %d: %+v", lost, got)
+		}
+	}
+}
+
 // The last commit is of an event in the block before the last, and its transaction was not the last to begin.
 func TestWitnessesReachAcrossTheEndOfABlock(t *testing.T) {
 	t.Parallel()

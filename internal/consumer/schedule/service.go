@@ -14,11 +14,11 @@ type Service struct {
 	first  Block   // the number of blocks[0]
 	blocks []state // one for each block of the stream
 
-	newest      time.Time // of the newest record that a comparison has seen
-	newestBlock Block
-	lastFaulty  Block // the faulty block that had the last turn
-	lastOpen    Block // the same among the open blocks
-	swept       bool  // a sweep has been complete
+	newest       time.Time // of the newest record that a comparison has seen
+	newestBlocks []Block   // with a record of that time, sorted; all records of a transaction have the same
+	swept        bool      // a sweep has been complete
+
+	lastNewest, lastFaulty, lastOpen Block // the block of each kind that had the last turn
 }
 
 // state is what a service remembers of a block. A large stream has hundreds of thousands, so it is small.
@@ -128,12 +128,11 @@ func (s *Service) markAfter(after, through uint64, condition func(state) bool) {
 	}
 }
 
-// markWitnesses marks the block with the newest record, and the last two blocks with records. It takes two because
+// markWitnesses marks a block with a newest record, and the last two blocks with records. It takes two because
 // concurrent handlers commit in any order, and the last block may have only just begun.
 func (s *Service) markWitnesses() {
-	if !s.newest.IsZero() {
-		s.mark(s.newestBlock)
-	}
+	s.newestBlocks = slices.DeleteFunc(s.newestBlocks, func(b Block) bool { return s.at(b) == nil })
+	s.lastNewest = s.markInTurn(s.newestBlocks, s.lastNewest)
 	wanted := 2
 	for i := len(s.blocks) - 1; i >= 0 && wanted > 0; i-- {
 		if s.blocks[i].recorded {
@@ -214,12 +213,22 @@ func (s *Service) Record(tallies []Tally) {
 		*s.at(t.Block) = state{
 			lost: uint16(t.Lost), unknown: uint16(t.Unknown), unacked: t.Unacked, recorded: t.Recorded, open: t.Open,
 		}
-		if t.Newest.After(s.newest) {
-			s.newest = t.Newest
-			s.newestBlock = t.Block
-		}
+		s.noteNewest(t)
 	}
 	s.swept = s.swept || len(s.Pending(Stale, 1)) == 0
+}
+
+func (s *Service) noteNewest(t Tally) {
+	if t.Newest.IsZero() || t.Newest.Before(s.newest) {
+		return
+	}
+	if t.Newest.After(s.newest) {
+		s.newest = t.Newest
+		s.newestBlocks = nil
+	}
+	if i, known := slices.BinarySearch(s.newestBlocks, t.Block); !known {
+		s.newestBlocks = slices.Insert(s.newestBlocks, i, t.Block)
+	}
 }
 
 // Totals is what is known of a service in the whole stream.
