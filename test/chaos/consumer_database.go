@@ -75,7 +75,7 @@ func (m *market) startPooler(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("start the pooler of this seed: %w", err)
 	}
-	m.closers = append(m.closers, pooler.Close)
+	m.closers = append(m.closers, pooler.Close, pooler.Ended) // in reverse order, so a crash is reported with its log
 	m.pooler = pooler
 	m.servicesURL = pooler.URL + "&default_query_exec_mode=cache_describe"
 	return nil

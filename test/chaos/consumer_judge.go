@@ -73,7 +73,7 @@ func (m *market) awaitEffects(ctx context.Context) error {
 			return false, errors.New("the relay has ended by itself")
 		}
 		if m.pooler != nil && m.pooler.Ended() != nil {
-			return false, m.pooler.Ended()
+			return false, errors.New("the pooler has ended by itself")
 		}
 		if m.maxAge > 0 && time.Since(began) > 2*m.maxAge {
 			return false, errors.New("the others have expired")
