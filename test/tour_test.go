@@ -62,6 +62,11 @@ func (tr *tour) expect(database, line string, code int, text string) {
 	if got, output := tr.run(database, line); got != code || !strings.Contains(output, text) {
 		tr.t.Fatalf("relay %s: exit %d, want %d and %q:\n%s", line, got, code, text, output)
 	}
+	tr.visit(line)
+}
+
+func (tr *tour) visit(line string) {
+	tr.t.Helper()
 	tr.visited = append(tr.visited, line)
 	if tr.after != nil {
 		tr.after(line)
@@ -190,7 +195,17 @@ func (tr *tour) consume() {
 		tr.do("verify --effects", 0, "")
 		tr.do("inbox redeliver", 0, "")
 	}
+	tr.watch()
 	tr.do("inbox discard --event="+eventID(1), 0, "")
+}
+
+func (tr *tour) watch() {
+	watcher := tr.StartCommand("inbox", "watch", "--listen=", "--inbox-url="+tr.database)
+	watcher.WaitLog("checked: no effect is lost")
+	if code := watcher.Terminate(); code != 0 {
+		tr.t.Errorf("the watcher exits with %d", code)
+	}
+	tr.visit("inbox watch")
 }
 
 func (tr *tour) loseSlot() {

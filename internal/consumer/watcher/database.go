@@ -74,10 +74,11 @@ func (d *database) misconfigured(err error) bool {
 }
 
 // identitySelect names every column that a comparison reads, so that a missing table or privilege shows before the
-// first event. It reads no row.
-const identitySelect = `SELECT pg_is_in_recovery(), concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()),
-		(SELECT oid FROM pg_database WHERE datname = current_database()),
-		'processed_events'::regclass::oid, pg_relation_filenode('processed_events'))
+// first event. It reads no row. The connection has the role's search_path, so each function names its schema.
+const identitySelect = `SELECT pg_catalog.pg_is_in_recovery(),
+		pg_catalog.concat_ws(' ', extract(epoch FROM pg_catalog.pg_postmaster_start_time()),
+		(SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()),
+		'processed_events'::regclass::oid, pg_catalog.pg_relation_filenode('processed_events'))
 	WHERE NOT EXISTS (SELECT p.consumer, p.event_id, p.processed_at, d.consumer, d.event_id, d.attempts, d.failed_at, d.reason,
 			h.consumer, h.event_id, h.due_at, x.consumer, x.event_id, x.discarded_at, c.*, z.*, e.*
 		FROM processed_events p, inbox_dead d, inbox_held h, inbox_discarded x, inbox_consumers c, inbox_horizons z, inbox_expired e
