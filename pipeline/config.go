@@ -53,7 +53,7 @@ type Config struct {
 	// The settings of a stream that Setup creates. It does not change an existing stream.
 	Replicas        int           // 1 to 5; default 1
 	MaxAge          time.Duration // how long the stream keeps a message; 0: for ever
-	MaxBytes        int64         // size limit, which some accounts require; 0: none
+	MaxBytes        int64         // size limit; 0: none, which can crowd out other streams, and some accounts refuse
 	DuplicateWindow time.Duration // how long the stream deduplicates by id; default 2 min, and at most MaxAge
 
 	// CheckFunction is --check-function: the constraint of a table that Setup creates calls a function.
