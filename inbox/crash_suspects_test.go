@@ -145,7 +145,7 @@ func TestHandoverIsNoCrash(t *testing.T) {
 	t.Parallel()
 	sandbox.Raced(t)
 	const events, aggregates = 40, 4
-	for name, result := range map[string]error{"finishes": nil, "is cancelled": context.Canceled} {
+	for name, stopTimeout := range map[string]time.Duration{"finishes": time.Hour, "is cancelled": time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			m := openConsumerWorld(t, noRedelivery)
@@ -153,13 +153,13 @@ func TestHandoverIsNoCrash(t *testing.T) {
 			m.redeliver(events, suspicious-1)
 			var calls atomic.Int64
 			released := make(chan struct{})
-			first := m.start(Config{Stream: m.stream, Concurrency: 1, StopTimeout: time.Hour, HandleBatch: func(ctx context.Context, tx pgx.Tx, batch []Message) error {
+			first := m.start(Config{Stream: m.stream, Concurrency: 1, StopTimeout: stopTimeout, HandleBatch: func(ctx context.Context, tx pgx.Tx, batch []Message) error {
 				calls.Add(1)
 				select {
 				case <-released:
 				case <-t.Context().Done():
 				}
-				return errors.Join(result, effectOfAll(ctx, tx, batch))
+				return effectOfAll(ctx, tx, batch)
 			}})
 			waitCalls(t, &calls, 1)
 			m.untilRows(DeadTable, aggregates) // a note for the first event of each
