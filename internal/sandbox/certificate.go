@@ -15,6 +15,8 @@ import (
 	"net/url"
 	"os"
 	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
 )
 
 // Certificate makes a self-signed certificate for the address of all sandbox servers. Clients need authority,
@@ -37,6 +39,41 @@ func Certificate() (cert tls.Certificate, authority []byte, err error) {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, authority, nil
 }
 
+// keyPair returns a new [Certificate] and its key, as PEM text.
+func keyPair() (certificate, key []byte, err error) {
+	cert, certificate, err := Certificate()
+	if err != nil {
+		return nil, nil, fmt.Errorf("make a certificate: %w", err)
+	}
+	der, err := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
+	if err != nil {
+		return nil, nil, err
+	}
+	return certificate, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), nil
+}
+
+// WriteKeyPair writes a new [Certificate] and its key into one file, which clients can also take as their authority.
+func WriteKeyPair(path string) error {
+	certificate, key, err := keyPair()
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, append(certificate, key...), 0o600)
+}
+
+// encryptNATS makes a server demand TLS, with a file of [WriteKeyPair].
+func encryptNATS(opts *server.Options, path string) error {
+	config, err := server.GenTLSConfig(&server.TLSConfigOpts{CertFile: path, KeyFile: path, CaFile: path})
+	if err != nil {
+		return err
+	}
+	config.RootCAs = config.ClientCAs // a node is also the client of the other nodes
+	opts.TLSConfig = config
+	opts.Cluster.TLSConfig = config
+	opts.Cluster.TLSTimeout = opts.TLSTimeout
+	return nil
+}
+
 const (
 	certificateFile = "server.crt"
 	keyFile         = "server.key"
@@ -44,11 +81,7 @@ const (
 
 // encrypt makes the server's certificate and returns the settings that enable TLS.
 func (p *Postgres) encrypt() (map[string]string, error) {
-	cert, authority, err := Certificate()
-	if err != nil {
-		return nil, fmt.Errorf("make a certificate: %w", err)
-	}
-	key, err := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
+	authority, key, err := keyPair()
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +89,7 @@ func (p *Postgres) encrypt() (map[string]string, error) {
 		return nil, err
 	}
 	path := p.folder.join(keyFile)
-	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600); err != nil {
+	if err := os.WriteFile(path, key, 0o600); err != nil {
 		return nil, err
 	}
 	return map[string]string{"ssl": "on", "ssl_cert_file": p.folder.join(certificateFile), "ssl_key_file": path}, p.acc.own(path)

@@ -22,6 +22,10 @@ type NATSConfig struct {
 	Username    string        // empty: no authentication
 	Password    string
 
+	// TLSFile is a file of [WriteKeyPair], with which the server encrypts the connections of clients and of other nodes.
+	// Not with Binary.
+	TLSFile string
+
 	// Binary is a nats-server executable to run instead of the embedded version. Not for [StartNATS].
 	Binary string
 
@@ -116,6 +120,11 @@ func (cfg *NATSConfig) run(ctx context.Context) (*server.Server, error) {
 	}
 	if cfg.Node != nil {
 		if err := cfg.Node.configure(opts); err != nil {
+			return nil, fmt.Errorf("start NATS: %w", err)
+		}
+	}
+	if cfg.TLSFile != "" {
+		if err := encryptNATS(opts, cfg.TLSFile); err != nil {
 			return nil, fmt.Errorf("start NATS: %w", err)
 		}
 	}

@@ -21,6 +21,7 @@ type bareReader struct {
 	streamed map[uint32]int64 // rows by top-level xid
 	block    uint32           // the xid of the current stream block, or 0
 	rows     int64            // of the current whole transaction
+	commitAt time.Time        // of the same
 	readTo   pglogrepl.LSN
 }
 
@@ -80,6 +81,8 @@ func (r *bareReader) take(data []byte) error {
 	}
 	message, err := pglogrepl.ParseV2(wal.WALData, r.block != 0)
 	switch m := message.(type) {
+	case *pglogrepl.BeginMessage:
+		r.commitAt = m.CommitTime
 	case *pglogrepl.StreamStartMessageV2:
 		r.block = m.Xid
 	case *pglogrepl.StreamStopMessageV2:

@@ -113,6 +113,24 @@ func TestTurnsCancelDrift(t *testing.T) {
 	}
 }
 
+// The gaps of a Poisson process are exponential, so 1 - 1/e of them are below their mean.
+func TestRandomArrivalsKeepTheRate(t *testing.T) {
+	const n, mean = 10_000, 2 * time.Millisecond
+	due := atRandom(mean, n+1)
+	short := 0
+	for i := range n {
+		if due(i+1)-due(i) < mean {
+			short++
+		}
+	}
+	if got := due(n) / n; (got - mean).Abs() > mean/20 {
+		t.Errorf("the mean gap is %v, want %v", got, mean)
+	}
+	if short < 6100 || short > 6500 {
+		t.Errorf("%d of %d gaps are below the mean, want 63 %%", short, n)
+	}
+}
+
 // A burst of any size arrives one delay later.
 func TestDelayDoesNotLimitThroughput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

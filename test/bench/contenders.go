@@ -108,7 +108,7 @@ func (e *entrant) deliver(ctx context.Context, rate, events int) (time.Duration,
 	const frame = `{"sent": %d, "text": "%s"}`
 	text := strings.Repeat("x", max(0, e.cfg.payload-len(fmt.Sprintf(frame, time.Now().UnixMicro(), ""))))
 	began := time.Now()
-	err := e.app.pace(ctx, time.Second/time.Duration(rate), events, func(ctx context.Context, conn *pgx.Conn, i int) error {
+	err := e.app.pace(ctx, evenly(time.Second/time.Duration(rate)), events, func(ctx context.Context, conn *pgx.Conn, i int) error {
 		_, err := conn.Exec(ctx, `INSERT INTO outbox (topic, aggregate_id, payload) VALUES ('order.created', $1, $2)`,
 			fmt.Sprint("order-", i), fmt.Sprintf(frame, time.Now().UnixMicro(), text))
 		return err

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -41,6 +42,23 @@ func (c config) andRelease(setups ...setup) []setup {
 		return setups
 	}
 	return append(setups, c.release())
+}
+
+// eachWithRelease returns the set-ups, and with --against each is followed by the same set-up with that relay.
+func (c config) eachWithRelease(setups ...setup) []setup {
+	if c.against == "" {
+		return setups
+	}
+	var all []setup
+	for _, own := range setups {
+		released := own
+		released.label = filepath.Base(c.against) + ", " + own.label
+		released.program = c.against
+		released.creator = c.against
+		released.against = true
+		all = append(all, own, released)
+	}
+	return all
 }
 
 // distances returns the set-ups for loopback and each round-trip time.
@@ -104,7 +122,7 @@ func (l *lane) open(ctx context.Context) error {
 	if l.rtt == 0 {
 		return nil
 	}
-	u, err := url.Parse(l.js.Conn().ConnectedUrl())
+	u, err := url.Parse(l.nearestServer())
 	if err != nil {
 		return err
 	}
@@ -116,9 +134,21 @@ func (l *lane) open(ctx context.Context) error {
 	return err
 }
 
+// nearestServer returns the URL of the stream's leader in a temporary cluster, so that no lane has a hop more than another.
+func (l *lane) nearestServer() string {
+	if l.cluster != nil {
+		for _, node := range l.cluster.Nodes() {
+			if node.Name() == l.into.CachedInfo().Cluster.Leader {
+				return node.URL()
+			}
+		}
+	}
+	return l.js.Conn().ConnectedUrl()
+}
+
 func (l *lane) createStream(ctx context.Context) error {
-	create := []string{"stream", "create", "--nats-url", l.natsURL, "--stream", l.name, "--subject", l.name + ".{topic}"}
-	err := l.do(ctx, append(create, l.stream...)...)
+	create := []string{"stream", "create", "--stream", l.name, "--subject", l.name + ".{topic}"}
+	err := l.do(ctx, slices.Concat(create, l.natsFlags(l.natsURL), l.stream)...)
 	if err == nil {
 		l.into, err = l.js.Stream(ctx, l.name)
 	}

@@ -76,15 +76,16 @@ func relay() int {
 
 // config are the values of the flags.
 type config struct {
-	parts   []string
-	events  int // of a backlog
-	payload int // bytes
-	perTx   int
-	writers int // connections
-	headers int // in each event, besides the relay's own
-	turns   int
-	rtts    []time.Duration
-	foreign int // messages a second
+	parts     []string
+	events    int // of a backlog
+	payload   int // bytes
+	perTx     int
+	writers   int // connections
+	headers   int // in each event, besides the relay's own
+	turns     int
+	rtts      []time.Duration
+	shortRTTs []time.Duration // which the part latency adds
+	foreign   int             // messages a second
 
 	sizes         []int // of the outbox, in rows
 	migrationRows int
@@ -150,7 +151,7 @@ func command(out io.Writer) *cli.App {
 			&cli.IntFlag{Name: "per-tx", Value: 10, Usage: "`number` of events in a transaction of a backlog, and of the part sustained", Destination: &cfg.perTx},
 			&cli.IntFlag{Name: "headers", Usage: "`number` of headers in each event, besides the relay's own", Destination: &cfg.headers},
 			&cli.IntFlag{Name: "turns", Value: 3, Usage: "`number` of measurements of each compared set-up", Destination: &cfg.turns},
-			&cli.StringSliceFlag{Name: "rtt", Value: cli.NewStringSlice("20ms", "70ms"), Usage: "round-trip `times` to NATS, besides loopback; 0: none"},
+			&cli.StringSliceFlag{Name: "rtt", Value: cli.NewStringSlice("20ms", "70ms"), Usage: "round-trip `times` to NATS, besides loopback; 0: none; unless it is given, the part latency adds 1ms, 3ms and 6ms"},
 			&cli.IntFlag{Name: "foreign", Value: 2000, Usage: "`messages` a second of the other writer in a shared stream", Destination: &cfg.foreign},
 			&cli.DurationFlag{Name: "steady", Value: 8 * time.Second, Usage: "`time` for each steady flow", Destination: &cfg.steady},
 			&cli.DurationFlag{Name: "idle", Value: 5 * time.Second, Usage: "`time` for each idle measurement", Destination: &cfg.idle},
@@ -165,7 +166,7 @@ func command(out io.Writer) *cli.App {
 			&cli.StringFlag{Name: "pg", Usage: "`URL` of a PostgreSQL to use: bench creates and drops databases there; cost, debezium-cost, pauses, scale and sustained start their own servers", Destination: &cfg.pg},
 			&cli.StringFlag{Name: "nats", Usage: "`URL` of a NATS server to use: bench creates and deletes streams there", Destination: &cfg.nats},
 			&cli.StringFlag{Name: "relay", Usage: "`program` to measure; default: build the working tree", Destination: &cfg.relay},
-			&cli.StringFlag{Name: "against", Usage: "compare backlog, latency, bulk, scale and verify with this relay `program`; --write leaves that out", Destination: &cfg.against},
+			&cli.StringFlag{Name: "against", Usage: "compare backlog, latency, shared, bulk, scale and verify with this relay `program`; --write leaves that out", Destination: &cfg.against},
 			&cli.StringFlag{Name: "debezium", Usage: "compare with the Debezium Server in this `folder`", Destination: &cfg.debezium},
 			&cli.StringFlag{Name: "profile", Usage: "write a CPU profile of each set-up's relay to `file`.SET-UP", Destination: &cfg.profile},
 			&cli.StringFlag{Name: "write", Usage: "replace the measured parts between their markers in this `page`; docs/performance.md and test/bench/README.md count as one page", Destination: &cfg.page},
@@ -183,6 +184,9 @@ func command(out io.Writer) *cli.App {
 				if rtt > 0 {
 					cfg.rtts = append(cfg.rtts, rtt)
 				}
+			}
+			if !c.IsSet("rtt") {
+				cfg.shortRTTs = []time.Duration{time.Millisecond, 3 * time.Millisecond, 6 * time.Millisecond}
 			}
 			cfg.parts, cfg.sizes = c.StringSlice("parts"), c.IntSlice("rows")
 			if c.IsSet("events") && !c.IsSet("rows") { // it was the size in the part audit before --rows existed

@@ -55,9 +55,9 @@ func (l *lane) process(command ...string) sandbox.ProcessConfig {
 	}
 	return sandbox.ProcessConfig{
 		Path: cmp.Or(l.program, l.cfg.relay), Env: []string{childEnv + "=" + childRelay},
-		Args: slices.Concat(command, []string{
+		Args: slices.Concat(command, l.natsFlags(l.via), []string{
 			"--database-url", database, "--slot", l.name, "--publication", l.name,
-			"--nats-url", l.via, "--stream", l.name, "--subject", l.name + ".{topic}",
+			"--stream", l.name, "--subject", l.name + ".{topic}",
 		}),
 	}
 }

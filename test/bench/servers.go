@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"path/filepath"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -23,6 +24,7 @@ type servers struct {
 	cluster *sandbox.NATSCluster
 	pgURL   string // of a database from which others can be created
 	natsURL string
+	natsCA  string // the file with which clients verify NATS; "": no TLS
 	admin   *pgx.Conn
 	js      jetstream.JetStream
 }
@@ -57,9 +59,26 @@ func startServers(ctx context.Context, cfg config, tuning map[string]string) (_ 
 }
 
 // withCluster returns the same PostgreSQL together with a cluster of three NATS servers.
-func (s *servers) withCluster(ctx context.Context) (_ *servers, err error) {
-	c := &servers{pgURL: s.pgURL}
-	if c.cluster, err = sandbox.StartNATSCluster(ctx, sandbox.NATSConfig{}); err != nil {
+func (s *servers) withCluster(ctx context.Context) (*servers, error) {
+	return startCluster(ctx, s.pgURL, "")
+}
+
+// withEncryptedCluster is withCluster with TLS on every connection, except that the user's URL of PostgreSQL stays as it is.
+// It keeps the cluster's key in the folder dir.
+func (s *servers) withEncryptedCluster(ctx context.Context, dir string) (*servers, error) {
+	keyPair := filepath.Join(dir, "nats.pem")
+	if err := sandbox.WriteKeyPair(keyPair); err != nil {
+		return nil, err
+	}
+	if s.pg == nil {
+		return startCluster(ctx, s.pgURL, keyPair)
+	}
+	return startCluster(ctx, s.pg.URLWithTLS("postgres"), keyPair)
+}
+
+func startCluster(ctx context.Context, pgURL, keyPair string) (_ *servers, err error) {
+	c := &servers{pgURL: pgURL, natsCA: keyPair}
+	if c.cluster, err = sandbox.StartNATSCluster(ctx, sandbox.NATSConfig{TLSFile: keyPair}); err != nil {
 		return nil, err
 	}
 	c.natsURL = c.cluster.URL()
@@ -73,12 +92,28 @@ func (s *servers) connect(ctx context.Context) (err error) {
 	if s.admin, err = pgx.Connect(ctx, s.pgURL); err != nil {
 		return err
 	}
-	nc, err := nats.Connect(s.natsURL, nats.MaxReconnects(-1), nats.Timeout(patience))
+	nc, err := s.dialNATS(s.natsURL)
 	if err != nil {
 		return fmt.Errorf("connect to NATS: %w", err)
 	}
 	s.js, err = jetstream.New(nc, jetstream.WithDefaultTimeout(patience))
 	return err
+}
+
+func (s *servers) dialNATS(address string) (*nats.Conn, error) {
+	options := []nats.Option{nats.MaxReconnects(-1), nats.Timeout(patience)}
+	if s.natsCA != "" {
+		options = append(options, nats.RootCAs(s.natsCA))
+	}
+	return nats.Connect(address, options...)
+}
+
+// natsFlags returns the flags with which a relay command reaches NATS at an address.
+func (s *servers) natsFlags(address string) []string {
+	if s.natsCA == "" {
+		return []string{"--nats-url", address}
+	}
+	return []string{"--nats-url", address, "--nats-tls-ca", s.natsCA}
 }
 
 func (s *servers) close(ctx context.Context) error {

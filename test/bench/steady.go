@@ -1,58 +1,12 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
-
-func measureLatency(ctx context.Context, s *servers, cfg config) (*table, error) {
-	t := &table{Caption: fmt.Sprintf("%v for each flow.", cfg.steady), columns: []column{
-		{"events/s", 0}, {"p50 ms", 2}, {"p99 ms", 1}, {"p99 above RTT/2", 1}, {"relay, % of a core", 1},
-	}}
-	setups := cfg.distances()
-	loads := append(slices.Repeat([]load{{200, 1}}, len(setups)), load{1000, 1}, load{10_000, 10})
-	for i, setup := range append(setups, setup{label: "loopback"}, setup{label: "loopback, 10 a transaction"}) {
-		label := setup.label
-		setup.label += fmt.Sprint(" at ", loads[i].rate) // names its profile
-		f, err := steady(ctx, s, cfg, setup, loads[i])
-		if err != nil {
-			return nil, err
-		}
-		t.add(label, f.written, f.p50, f.p99, f.p99-figure(setup.rtt.Seconds())*1000/2, f.cpu)
-	}
-	if err := latencyAgainst(ctx, s, cfg, t); err != nil {
-		return nil, err
-	}
-	return t, withRelay(ctx, s, cfg, setup{label: "idle"}, func(l *lane) error {
-		quiet, errQuiet := l.cpuDuring(func() error { return pause(ctx, cfg.idle) })
-		busy, err := l.cpuDuring(func() error {
-			return l.commit(ctx, `INSERT INTO neighbour VALUES (1, 'not an event')`, time.Millisecond, int(cfg.idle.Milliseconds()))
-		})
-		t.add("idle", 0, unknown(), unknown(), unknown(), quiet)
-		t.add("1000 commits/s on another table", 0, unknown(), unknown(), unknown(), busy)
-		return errors.Join(errQuiet, err)
-	})
-}
-
-// latencyAgainst repeats the first flow in turns with the relay of --against.
-func latencyAgainst(ctx context.Context, s *servers, cfg config, t *table) error {
-	if cfg.against == "" {
-		return nil
-	}
-	setups := []setup{{label: "relay", against: true}, cfg.release()}
-	all, err := inTurns(cfg.turns, labels(setups), func(_, i int) (flowed, error) { return steady(ctx, s, cfg, setups[i], load{200, 1}) })
-	for i, turns := range all {
-		f := slices.SortedFunc(slices.Values(turns), func(a, b flowed) int { return cmp.Compare(a.p50, b.p50) })[len(turns)/2]
-		t.addFor(setups[i], setups[i].label+", "+cfg.turnsText(), f.written, f.p50, f.p99, f.p99, f.cpu)
-	}
-	return err
-}
 
 // withRelay calls f in a new world, when its relay has stored one event.
 func withRelay(ctx context.Context, s *servers, cfg config, setup setup, f func(*lane) error, flags ...string) (err error) {
@@ -93,9 +47,8 @@ type load struct {
 
 // flowed is the result of a steady flow.
 type flowed struct {
+	delays
 	written  figure // events a second, which a slow disk keeps below the load's rate
-	p50, p99 figure // milliseconds
-	longest  figure
 	cpu      figure // percent of a core
 	warnings figure
 }
@@ -112,16 +65,25 @@ func steady(ctx context.Context, s *servers, cfg config, setup setup, flow load)
 		if _, err := l.until(ctx, 1+n); err != nil {
 			return err
 		}
-		all, err := l.latencies(ctx, 1+n)
-		if err != nil {
-			return err
-		}
-		all = all[1+flow.rate:]
-		slices.Sort(all)
-		f.p50, f.p99, f.longest, f.warnings = all[len(all)/2], all[len(all)*99/100], all[len(all)-1], l.log.warnings()
-		return nil
+		f.delays, err = l.delaysAfter(ctx, 1+flow.rate, 1+n)
+		f.warnings = l.log.warnings()
+		return err
 	})
 	return f, err
+}
+
+// delays are milliseconds from commit to storage.
+type delays struct{ p50, p99, longest figure }
+
+// delaysAfter returns the delays of the stream's first n events, without those of the warm-up.
+func (l *lane) delaysAfter(ctx context.Context, warmUp, n int) (delays, error) {
+	all, err := l.latencies(ctx, n)
+	if err != nil {
+		return delays{}, err
+	}
+	all = all[warmUp:]
+	slices.Sort(all)
+	return delays{p50: all[len(all)/2], p99: all[len(all)*99/100], longest: all[len(all)-1]}, nil
 }
 
 // cpuDuring returns the relay's CPU use during work, in percent of a core.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -34,8 +35,25 @@ func (all writers) close(ctx context.Context) (err error) {
 	return err
 }
 
-// pace calls write with the numbers below n, one at each interval. The connections take turns, and the first error ends all.
-func (all writers) pace(ctx context.Context, every time.Duration, n int, write func(context.Context, *pgx.Conn, int) error) error {
+// arrivals returns how long after the start of a flow the transaction with a number is due.
+type arrivals func(number int) time.Duration
+
+func evenly(every time.Duration) arrivals {
+	return func(number int) time.Duration { return time.Duration(number) * every }
+}
+
+// atRandom returns n arrivals of a Poisson process, as independent users cause them. Each call draws the same times.
+func atRandom(meanGap time.Duration, n int) arrivals {
+	random := rand.New(rand.NewPCG(1, 1))
+	due := make([]time.Duration, n)
+	for i := 1; i < n; i++ {
+		due[i] = due[i-1] + time.Duration(random.ExpFloat64()*float64(meanGap))
+	}
+	return func(number int) time.Duration { return due[number] }
+}
+
+// pace calls write with the numbers below n, each when it is due. The connections take turns, and the first error ends all.
+func (all writers) pace(ctx context.Context, due arrivals, n int, write func(context.Context, *pgx.Conn, int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	start := time.Now()
@@ -44,7 +62,7 @@ func (all writers) pace(ctx context.Context, every time.Duration, n int, write f
 		done.Go(func() {
 			var err error
 			for i := first; i < n && err == nil; i += len(all) {
-				if err = pause(ctx, time.Until(start.Add(time.Duration(i)*every))); err == nil {
+				if err = pause(ctx, time.Until(start.Add(due(i)))); err == nil {
 					err = write(ctx, conn, i)
 				}
 			}
@@ -59,11 +77,11 @@ func (all writers) pace(ctx context.Context, every time.Duration, n int, write f
 
 // write commits transactions at a load's rate.
 func (w *world) write(ctx context.Context, l load, transactions int) error {
-	return w.commit(ctx, w.insert("1", fmt.Sprint(l.perTx)), time.Second*time.Duration(l.perTx)/time.Duration(l.rate), transactions)
+	return w.commit(ctx, w.insert("1", fmt.Sprint(l.perTx)), evenly(time.Second*time.Duration(l.perTx)/time.Duration(l.rate)), transactions)
 }
 
-// commit runs a prepared statement n times at a fixed pace.
-func (w *world) commit(ctx context.Context, sql string, every time.Duration, n int) (err error) {
+// commit runs a prepared statement n times.
+func (w *world) commit(ctx context.Context, sql string, due arrivals, n int) (err error) {
 	all, err := w.connectWriters(ctx)
 	if err != nil {
 		return err
@@ -74,7 +92,7 @@ func (w *world) commit(ctx context.Context, sql string, every time.Duration, n i
 			return err
 		}
 	}
-	return all.pace(ctx, every, n, func(ctx context.Context, conn *pgx.Conn, _ int) error {
+	return all.pace(ctx, due, n, func(ctx context.Context, conn *pgx.Conn, _ int) error {
 		_, err := conn.Exec(ctx, "statement")
 		return err
 	})
@@ -94,7 +112,7 @@ func (w *world) interleave(ctx context.Context, events int) (err error) {
 		eventColumns, len(all), w.events("1", "$3::int"))
 	for left := events; left > 0 && err == nil; left -= roundEvents {
 		n, began := min(left, roundEvents), time.Now()
-		err = all.pace(ctx, 0, len(all), func(ctx context.Context, conn *pgx.Conn, i int) error {
+		err = all.pace(ctx, evenly(0), len(all), func(ctx context.Context, conn *pgx.Conn, i int) error {
 			_, err := conn.Exec(ctx, sql, began, i, (n+i)/len(all)) // the shares add up to n
 			return err
 		})
