@@ -4,8 +4,8 @@ import "time"
 
 // gather decides when to read rows while many arrive. A walsender writes each message by itself, and waking up for each
 // message costs ten times as much as reading them together. So in a rush the relay reads at intervals, all rows that
-// are there, and sends them in one batch. It also waits when it could not send a row now anyway. It reads a row after a
-// pause at once.
+// are there, and sends them in one batch. Otherwise it reads a row at once, also while it awaits an ack: a row that is
+// unread when the ack arrives would miss the next batch.
 type gather struct {
 	began  time.Time // the first read of the present interval
 	events int       // in this interval
@@ -15,19 +15,14 @@ type gather struct {
 
 const (
 	gatherTime   = time.Millisecond
-	gatherAnswer = 10 * time.Millisecond // while nothing can be sent: the ack comes earlier and wakes the loop
-	gatherEvents = 4                     // so many events in an interval are a rush
-	gatherBytes  = 128 << 10             // so many bytes in an interval fill each read: waiting gains nothing
+	gatherEvents = 4         // so many events in an interval are a rush
+	gatherBytes  = 128 << 10 // so many bytes in an interval fill each read: waiting gains nothing
 )
 
-// next returns the time of the next read; a time in the past means at once. blocked means that no event can be sent
-// now.
-func (g *gather) next(blocked bool) time.Time {
-	switch {
-	case g.rush:
+// next returns the time of the next read; a time in the past means at once.
+func (g *gather) next() time.Time {
+	if g.rush {
 		return g.began.Add(gatherTime)
-	case blocked:
-		return g.began.Add(gatherAnswer)
 	}
 	return time.Time{}
 }

@@ -13,16 +13,15 @@ func TestGather(t *testing.T) {
 	at := func(ms float64) time.Time { return start.Add(time.Duration(ms * float64(time.Millisecond))) }
 	var g gather
 	for _, step := range []struct {
-		read    float64 // when a read begins, in ms
-		events  int
-		size    int
-		blocked bool
-		next    float64 // when the next read should begin; 0: at once
+		read   float64 // when a read begins, in ms
+		events int
+		size   int
+		next   float64 // when the next read should begin; 0: at once
 	}{
 		{read: 1, events: 1, size: 100},
-		{read: 1.1, events: 1, size: 100, blocked: true, next: 11}, // nothing can be sent
-		{read: 2, events: 9, size: 100},                            // the interval before had 2 events
-		{read: 3, events: 50, size: 100, next: 4},                  // the interval before had 9 events
+		{read: 1.1, events: 1, size: 100},
+		{read: 2, events: 9, size: 100},           // the interval before had 2 events
+		{read: 3, events: 50, size: 100, next: 4}, // the interval before had 9 events
 		{read: 4, events: 50, size: 100, next: 5},
 		{read: 5, events: 20, size: 10_000, next: 6},
 		{read: 6, events: 1, size: 100}, // 200 000 bytes are more than a read takes
@@ -36,7 +35,7 @@ func TestGather(t *testing.T) {
 		if step.next != 0 {
 			want = at(step.next)
 		}
-		if got := g.next(step.blocked); !got.Equal(want) {
+		if got := g.next(); !got.Equal(want) {
 			t.Errorf("after the read at %.1f ms the next one is at %s, want %s", step.read, got.Sub(start), want.Sub(start))
 		}
 	}

@@ -32,10 +32,10 @@ func (l *leader) wait(now time.Time) error {
 	return l.read(until)
 }
 
-// gatherRows lets more rows arrive before the next read, if that saves wake-ups: while many arrive, or none can be
-// sent. It reports true if somebody wakes the loop meanwhile; otherwise it notes that the read begins.
+// gatherRows lets more rows arrive before the next read while many arrive, which saves wake-ups. It reports true if
+// somebody wakes the loop meanwhile; otherwise it notes that the read begins.
 func (l *leader) gatherRows(now time.Time) (woken bool) {
-	readAt := l.gather.next(l.publisher.Blocked())
+	readAt := l.gather.next()
 	if now.Before(readAt) && !l.session.Buffered() {
 		if l.idle(readAt) {
 			return true
