@@ -62,6 +62,46 @@ func TestForeignIDBeforeTheEvent(t *testing.T) {
 	}
 }
 
+// Another writer uses an id after relay's last message is stored, and its event is read before the ack of that message arrives.
+// The ack is older than the other message, so it cannot replace the probe.
+func TestForeignIDWhileAnAckIsAwaited(t *testing.T) {
+	t.Parallel()
+	d := newDriver(t, func(s *jetstream.StreamConfig) { longWindow(s); s.AllowBatchPublish = true })
+	proxy := d.viaProxy()
+	d.begin(0)
+	d.p.epoch.protocol.(*batches).progress.measured(0) // the server is near, however busy the machine is
+	earlier, before := series(1, warmUp+1)
+	d.read(earlier[:warmUp]...)
+	d.mustRun()
+	now := time.Now()
+	turn := func() {
+		if err := errors.Join(d.p.Collect(now), d.p.Publish(now)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	hook, held := sandbox.HoldFirst(func(m sandbox.NATSMessage) bool { return !m.ToServer && bytes.Contains(m.Body, []byte(`"stream"`)) })
+	proxy.OnNATS(hook)
+	d.read(earlier[warmUp])
+	turn()
+	select {
+	case <-held:
+	case <-time.After(requestLimit):
+		t.Fatal("no ack has come")
+	}
+
+	events, ids := series(100, 104)
+	d.forge(ids[0], "other")
+	d.read(events...)
+	turn()
+	proxy.Release()
+	d.until(func() bool { return !d.p.Blocked() })
+	turn()
+
+	d.expectReused(d.run(), ids[0], len(before))
+	d.expect(append(before, ids[0]))
+}
+
 // Another writer's message takes the sequence of a duplicate while its batch is on the way, so the ack is the predicted
 // one. Event 0 goes alone, event 1 begins the batch.
 func TestForeignMessageInsideABatch(t *testing.T) {

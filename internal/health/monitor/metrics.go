@@ -37,8 +37,9 @@ func newMetrics(version string) *metrics {
 	m := &metrics{
 		Registry: prometheus.NewRegistry(), status: func() pump.Status { return pump.Status{} },
 		latency: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name:    "relay_commit_to_stored_seconds",
-			Help:    "Time from the commit in PostgreSQL to the ack of JetStream, of the oldest event in each batch of acks.",
+			Name: "relay_commit_to_stored_seconds",
+			Help: "Time from the commit until relay knows that the event is stored, for the oldest event of each batch. " +
+				"It includes the ack's way back and relay's reads of the stream, so consumers can have the event earlier.",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300},
 		}),
 	}
