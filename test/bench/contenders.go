@@ -37,12 +37,16 @@ const (
 func contenders() []contender {
 	return []contender{
 		{name: "the INSERT alone", before: noConstraint, start: (*entrant).startNothing},
-		{name: "a poller that deletes", before: noConstraint + deletingTable, empty: true, start: polling(poller.deleteBatch)},
+		deletingPoller(),
 		{name: "a poller that leases and keeps", before: noConstraint, after: leasingTable, start: polling(poller.leaseBatch)},
 		{name: "a bare pgoutput reader", before: noConstraint, decodes: true, start: (*entrant).startBareReader},
 		{name: "relay", decodes: true, start: (*entrant).startWithRelay},
 		{name: "relay, random ids", before: randomIDs, decodes: true, start: (*entrant).startWithRelay},
 	}
+}
+
+func deletingPoller() contender {
+	return contender{name: "a poller that deletes", before: noConstraint + deletingTable, empty: true, start: polling(poller.deleteBatch)}
 }
 
 // entrant is a contender that runs, on servers of its own.

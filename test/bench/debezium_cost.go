@@ -10,11 +10,13 @@ import (
 // debeziumRate is the events a second of the part debezium-cost, and the higher rate of the part cost.
 const debeziumRate = 1000
 
-// debeziumContenders has Debezium twice, because its default poll.interval.ms of 500 causes most of its delay.
+// debeziumContenders has Debezium twice, because its default poll.interval.ms of 500 causes most of its delay. It has the
+// poller, too, so that the README can compare all three within one table.
 func debeziumContenders() []contender {
 	const shortPoll = "poll.interval.ms=10"
 	return []contender{
 		{name: "relay", decodes: true, start: (*entrant).startWithRelay},
+		deletingPoller(),
 		{name: "Debezium, defaults", before: noConstraint, decodes: true, start: warmDebezium()},
 		{name: "Debezium, `" + shortPoll + "`", before: noConstraint, decodes: true, start: warmDebezium("source." + shortPoll)},
 	}
