@@ -39,9 +39,11 @@ func blockedUntil(released <-chan struct{}) func(context.Context, pgx.Tx, Messag
 }
 
 // No partition has 64 MiB waiting, but both together have.
+//
+// This test and the next are not in the race run, where so much memory stalls the tests beside them.
 func TestLargeBacklogNamesMaxAckPending(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t) // under the race detector, so much memory stalls the tests beside it
+	sandbox.Long(t)
 	const events, size = 140, 512 << 10
 	m := openUndeployed(t)
 	for i := range events {
@@ -64,7 +66,7 @@ func TestLargeBacklogNamesMaxAckPending(t *testing.T) {
 // The column loads shows which held events a replica has in memory.
 func TestHeldEventsHaveABudgetInBytes(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t) // under the race detector, so much memory stalls the tests beside it
+	sandbox.Long(t)
 	const events, aggregates, mostLoaded = 200, 50, 64 + 200/50 // of 1 MiB each: the budget, and one more queue
 	m := openConsumerWorld(t)
 	m.exec(`INSERT INTO inbox_held (consumer, aggregate_id, event_id, stream, stream_sequence, subject, headers, payload)
