@@ -217,6 +217,14 @@ func (p *production) startNATSCluster() {
 	cluster, err := sandbox.StartNATSCluster(p.t.Context(), sandbox.NATSConfig{Binary: p.choices.natsBinary})
 	p.must(err)
 	p.t.Cleanup(func() { _ = cluster.Close() })
+	p.t.Cleanup(func() {
+		if !p.t.Failed() {
+			return
+		}
+		for _, node := range cluster.Nodes() {
+			p.t.Logf("%s:\n%s", node.Name(), node.Process().Tail())
+		}
+	})
 	awaitCluster(p.t, cluster.URL())
 	p.cluster = cluster
 }
