@@ -47,6 +47,13 @@ func (r *relayLog) warnings() (n figure) {
 	return n
 }
 
+// showWarnings prints the lines behind a count of warnings.
+func (r *relayLog) showWarnings() {
+	for _, line := range r.find(`.*level=(?:WARN|ERROR).*`) {
+		fmt.Fprintln(os.Stderr, line[0])
+	}
+}
+
 // process describes a relay command on the lane.
 func (l *lane) process(command ...string) sandbox.ProcessConfig {
 	database := l.database

@@ -67,6 +67,9 @@ func steady(ctx context.Context, s *servers, cfg config, setup setup, flow load)
 		}
 		f.delays, err = l.delaysAfter(ctx, 1+flow.rate, 1+n)
 		f.warnings = l.log.warnings()
+		if f.warnings > 0 {
+			l.log.showWarnings()
+		}
 		return err
 	})
 	return f, err

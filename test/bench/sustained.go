@@ -87,9 +87,7 @@ func measureSustained(ctx context.Context, _ *servers, cfg config) (*table, erro
 			return err
 		}
 		t.add(fmt.Sprint("the worst of ", cfg.sustain), worst(periods).figures()...)
-		for _, line := range l.log.find(`.*level=(?:WARN|ERROR).*`) {
-			fmt.Fprintln(os.Stderr, line[0])
-		}
+		l.log.showWarnings()
 		audit, err := l.audited(ctx)
 		t.Caption = fmt.Sprintf("%d events/s of %d bytes, %d in a transaction, from %d writers; `--retention` and the stream's `--max-age` are %s.\n"+
 			"%s\nThe leader logged %.0f warnings; %s.",
