@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 )
@@ -18,55 +17,6 @@ func read(t *testing.T, path string) string {
 		t.Fatal(err)
 	}
 	return string(text)
-}
-
-// The README's figures are rounded, since the machine's speed drifts.
-func TestReadmeRepeatsMeasuredFigures(t *testing.T) {
-	t.Parallel()
-	figure := func(page, pattern string) float64 {
-		m := regexp.MustCompile(pattern).FindStringSubmatch(read(t, page))
-		if m == nil {
-			t.Fatalf("%s has no %s", page, pattern)
-		}
-		n, err := strconv.ParseFloat(strings.ReplaceAll(m[1], " ", ""), 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return n
-	}
-	bold := func(unit string) string { return `\*\*([\d .]+) ` + unit + `\*\*` }
-	// after matches the figure that follows so many other cells in a row.
-	after := func(row string, cells int) string {
-		return regexp.QuoteMeta(row) + `[^|]*` + strings.Repeat(`\|[^|]*`, cells) + `\| ([\d.]+)`
-	}
-	const relay, poller = "| 1000/s: relay", "| 1000/s: a poller that deletes"
-	for claim, cell := range map[string]string{
-		bold("events/s"):         `(?s)bench:backlog.*?\| loopback \| (\d+)`,
-		bold("events a second"):  `(?s)bench:sustained -->\n(\d+) events/s`,
-		bold("ms"):               `(?s)bench:latency.*?\| loopback \| \d+ \| ([\d.]+)`,
-		bold("transactions/s"):   after("| `Handle`", 0),
-		bold("handled events/s"): after("| `HandleBatch`", 0),
-
-		after("| median delay", 0):          after(relay, 4),
-		after("| median delay", 1):          after(poller, 4),
-		after("| median delay", 2):          after("| Debezium, defaults", 3),
-		`or (\d+) ms if it polls`:           after("| Debezium, `poll", 3),
-		after("| WAL per event", 2):         after("| Debezium, defaults", 1),
-		after("| PostgreSQL's CPU time", 0): after(relay, 2),
-		after("| PostgreSQL's CPU time", 1): after(poller, 2),
-		after("| PostgreSQL's CPU time", 2): after("| Debezium, defaults", 2),
-		after("| WAL per event", 0):         after(relay, 0),
-		after("| WAL per event", 1):         after(poller, 0),
-		after("| speed of publishing", 0):   after("| relay, loopback", 0),
-		after("| peak memory", 0):           after("| relay, loopback", 2),
-		after("| peak memory", 2):           after("| Debezium, loopback", 2),
-	} {
-		claimed := figure("README.md", claim)
-		measured := figure("docs/performance.md", cell)
-		if claimed < 0.75*measured || claimed > 1.25*measured {
-			t.Errorf("the README is stale: %s is %v, and docs/performance.md says %v", claim, claimed, measured)
-		}
-	}
 }
 
 // TestGuideShowsRealOutput keeps the guide true.

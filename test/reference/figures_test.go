@@ -1,0 +1,116 @@
+package reference
+
+import (
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// roundsTo reports whether a claim such as "31 000" is the measured figure, rounded to the claim's last digit. Zeros at the end
+// of a whole number are no such digits, unless they are among the first two.
+func roundsTo(measured float64, claim string) bool {
+	claim = strings.ReplaceAll(claim, " ", "")
+	claimed, err := strconv.ParseFloat(claim, 64)
+	if err != nil {
+		return false
+	}
+	whole, decimals, _ := strings.Cut(claim, ".")
+	exponent := -len(decimals)
+	if decimals == "" {
+		significant := max(2, len(strings.TrimRight(whole, "0")))
+		exponent = max(0, len(whole)-significant)
+	}
+	const floatError = 1e-9
+	return math.Abs(measured-claimed) <= math.Pow10(exponent)/2+floatError
+}
+
+func TestOnlyRoundingIsAllowed(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		measured float64
+		claim    string
+		want     bool
+	}{
+		{30943, "31 000", true},
+		{30943, "30 000", false},
+		{4981, "5 000", true},
+		{677, "680", true},
+		{677, "676", false},
+		{423, "391", false},
+		{8.4, "8", true},
+		{1.65, "1.7", true},
+		{1.64, "1.7", false},
+	} {
+		if got := roundsTo(c.measured, c.claim); got != c.want {
+			t.Errorf("%v rounds to %s: %t, want %t", c.measured, c.claim, got, c.want)
+		}
+	}
+}
+
+// benchCell is a figure in the table of a part of the benchmark.
+type benchCell struct{ part, row, column string }
+
+func (c benchCell) in(t *testing.T, page string) float64 {
+	t.Helper()
+	_, table, _ := strings.Cut(page, "<!-- bench:"+c.part+" -->")
+	table, _, _ = strings.Cut(table, "<!--")
+	column := -1
+	for line := range strings.Lines(table) {
+		cells := strings.Split(line, "|")
+		if strings.HasPrefix(line, "| |") {
+			column = slices.Index(cells, " "+c.column+" ")
+		}
+		if column >= 0 && strings.HasPrefix(line, "| "+c.row+" |") {
+			figure, err := strconv.ParseFloat(strings.TrimSpace(cells[column]), 64)
+			if err != nil {
+				t.Fatalf("%+v: %v", c, err)
+			}
+			return figure
+		}
+	}
+	t.Fatalf("the page has no figure %+v", c)
+	return 0
+}
+
+// Each row of the README's comparison comes from one table, because the machine's speed drifts between tables.
+func TestReadmeRepeatsMeasuredFigures(t *testing.T) {
+	t.Parallel()
+	const number = `(\d+(?:[ .]\d+)*)`
+	bold := func(unit string) string { return `\*\*` + number + ` ` + unit + `\*\*` }
+	// after matches the figure that follows so many other cells in a row.
+	after := func(row string, cells int) string {
+		return `\| ` + row + `[^|]*` + strings.Repeat(`\|[^|]*`, cells) + `\| ` + number
+	}
+	claims := map[string]benchCell{
+		bold("events/s"):                {"backlog", "loopback", "events/s"},
+		bold("events a second"):         {"sustained", "the worst of 30m0s", "events/s"},
+		bold("ms") + " after":           {"latency", "loopback", "p50 ms"},
+		bold("ms") + " if":              {"latency", "1ms round trip", "p50 ms"},
+		"NATS takes " + number + " ms":  {"latency", "1ms round trip", "ping ms"},
+		bold("transactions/s"):          {"consumer", "`Handle`", "events/s"},
+		bold("handled events/s"):        {"consumer", "`HandleBatch`", "events/s"},
+		number + " ms if it polls":      {"debezium-cost", "Debezium, `poll.interval.ms=10`", "p50 ms"},
+		after("speed of publishing", 0): {"debezium", "relay, loopback", "of Debezium"},
+		after("peak memory", 0):         {"debezium", "relay, loopback", "peak MiB"},
+		after("peak memory", 2):         {"debezium", "Debezium, loopback", "peak MiB"},
+	}
+	for i, contender := range []string{"relay", "a poller that deletes", "Debezium, defaults"} {
+		claims[after("median delay", i)] = benchCell{"debezium-cost", contender, "p50 ms"}
+		claims[after("PostgreSQL's CPU time", i)] = benchCell{"debezium-cost", contender, "CPU µs"}
+		claims[after("WAL per event", i)] = benchCell{"debezium-cost", contender, "WAL bytes"}
+	}
+	readme := read(t, "README.md")
+	page := read(t, "docs/performance.md")
+	for pattern, cell := range claims {
+		claim := regexp.MustCompile(pattern).FindStringSubmatch(readme)
+		if claim == nil {
+			t.Fatalf("the README has no %s", pattern)
+		}
+		if measured := cell.in(t, page); !roundsTo(measured, claim[1]) {
+			t.Errorf("the README says %q, but %+v is %v", claim[0], cell, measured)
+		}
+	}
+}
