@@ -159,16 +159,19 @@ func TestHandoverIsNoCrash(t *testing.T) {
 				case <-released:
 				case <-t.Context().Done():
 				}
+				if name == "is cancelled" {
+					<-ctx.Done()
+				}
 				return effectOfAll(ctx, tx, batch)
 			}})
 			waitCalls(t, &calls, 1)
 			m.untilRows(DeadTable, aggregates) // a note for the first event of each
 			next := m.start(Config{Stream: m.stream, HandleBatch: effectOfAll})
-			stopped := make(chan error, 1)
-			go func() { stopped <- first.stop() }()
 			consumer, err := m.stream.Consumer(t.Context(), m.name)
 			m.must(err)
 			pin := consumer.CachedInfo().PriorityGroups[0].PinnedClientID
+			stopped := make(chan error, 1)
+			go func() { stopped <- first.stop() }()
 			sandbox.WaitFor(t, limit, "the pin is freed", func() (bool, error) {
 				info, err := consumer.Info(t.Context())
 				return err == nil && (pin == "" || info.PriorityGroups[0].PinnedClientID != pin), err

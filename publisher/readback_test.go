@@ -80,7 +80,8 @@ func TestForeignIDWhileAnAckIsAwaited(t *testing.T) {
 		}
 	}
 
-	hook, held := sandbox.HoldFirst(func(m sandbox.NATSMessage) bool { return !m.ToServer && bytes.Contains(m.Body, []byte(`"stream"`)) })
+	ack := fmt.Appendf(nil, `"stream":"S","seq":%d`, len(before))
+	hook, held := sandbox.HoldFirst(func(m sandbox.NATSMessage) bool { return !m.ToServer && bytes.Contains(m.Body, ack) })
 	proxy.OnNATS(hook)
 	d.read(earlier[warmUp])
 	turn()
