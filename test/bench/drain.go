@@ -119,11 +119,10 @@ func (c config) backlogText() string {
 func besideRelease(setups []setup, program string) (all []setup) {
 	name := filepath.Base(program)
 	for _, s := range setups {
-		upgraded, release := s, s
+		upgraded := s
 		upgraded.label, upgraded.creator = s.label+", slot of "+name, program
-		release.label, release.creator, release.program = name+", "+s.label, program, program
-		upgraded.against, release.against = true, true
-		all = append(all, s, upgraded, release)
+		upgraded.against = true
+		all = append(all, s, upgraded, s.withRelease(program))
 	}
 	return all
 }

@@ -51,14 +51,18 @@ func (c config) eachWithRelease(setups ...setup) []setup {
 	}
 	var all []setup
 	for _, own := range setups {
-		released := own
-		released.label = filepath.Base(c.against) + ", " + own.label
-		released.program = c.against
-		released.creator = c.against
-		released.against = true
-		all = append(all, own, released)
+		all = append(all, own, own.withRelease(c.against))
 	}
 	return all
+}
+
+// withRelease returns the set-up with another relay program, on a slot of its own making.
+func (s setup) withRelease(program string) setup {
+	s.label = filepath.Base(program) + ", " + s.label
+	s.program = program
+	s.creator = program
+	s.against = true
+	return s
 }
 
 // distances returns the set-ups for loopback and each round-trip time.
