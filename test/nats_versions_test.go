@@ -152,14 +152,13 @@ func (s *scene) editBetweenRestarts(broker *sandbox.NATSProcess) {
 	s.expect(0, reply{"rows_missing": 0}, s.pruneAll("--dry-run")...) // goes by the receipts alone
 }
 
-// Before 2.12 the leader of a replicated stream keeps the id of a refused message, here for an hour. Only 2.11 is used:
-// on a busy machine a new 2.10 cluster can fail to place any replicated stream (10005).
+// Before 2.12 the leader of a replicated stream keeps the id of a refused message, here for an hour.
 func TestRefusedIDOnOlderClusters(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	binaries := natsBinariesOf(t, "v2.11.")
+	binaries := slices.Concat(natsBinariesOf(t, "v2.10."), natsBinariesOf(t, "v2.11."))
 	if len(binaries) == 0 {
-		t.Skip("RELAY_TEST_NATS_SERVERS names no NATS 2.11")
+		t.Skip("RELAY_TEST_NATS_SERVERS names no NATS 2.10 or 2.11")
 	}
 	for _, binary := range binaries {
 		t.Run(natsName(binary), func(t *testing.T) {

@@ -21,7 +21,17 @@ func (cfg *NATSConfig) command() (ProcessConfig, <-chan struct{}, error) {
 	}
 	ready.line = []byte("Server is ready")
 	args, err := cfg.flags()
-	return ProcessConfig{Path: cfg.Binary, Args: args, Stderr: ready}, ready.seen, err
+	return ProcessConfig{Path: cfg.Binary, Args: args, Env: cfg.binaryEnv(), Stderr: ready}, ready.seen, err
+}
+
+// binaryEnv gives a cluster's node one processor, because of a race at the start of NATS 2.10. That server starts the
+// goroutine of its Raft messages just before it stores the system account that the goroutine reads (setSystemAccount).
+// If a second processor runs the goroutine first, the node never sends one, and the cluster has "no suitable peers".
+func (cfg *NATSConfig) binaryEnv() []string {
+	if cfg.Node == nil {
+		return nil
+	}
+	return []string{"GOMAXPROCS=1"}
 }
 
 // flags returns the configuration as the command line of nats-server.
