@@ -13,7 +13,7 @@ import (
 // their tests check what happens, and the simulation checks when.
 type deadline struct {
 	name string
-	set  func(*Set) // changes the settings of a lone relay with production's timeouts; may be nil
+	set  func(*Set) // changes the settings of loneRelay; may be nil
 	// cause begins with a leader that has delivered an event. The time counts from its return until reached is true.
 	cause       func(w *world, leader *relay) (reached func() bool)
 	least, most time.Duration // the check adds travel to most
@@ -28,13 +28,19 @@ const (
 	phaseStep = 730 * time.Millisecond
 )
 
+// loneRelay returns the settings of one relay with production's timeouts.
+func loneRelay() Set {
+	return Set{
+		Relays: 1, Window: 64, WindowBytes: 1 << 20, AckTimeout: 10 * time.Second, Latency: time.Millisecond,
+		Buffer: 64 << 10, Major: 18, DupWindow: 2 * time.Minute,
+	}
+}
+
 // play plays all phases, and returns the plan and the result of the first that fails, or else of the last.
 func (d deadline) play(t *testing.T) (plan Plan, res result) {
 	for phase := range uint64(phases) {
-		plan = Plan{Seed: phase, Set: Set{
-			Relays: 1, Window: 64, WindowBytes: 1 << 20, AckTimeout: 10 * time.Second, Latency: time.Millisecond,
-			Buffer: 64 << 10, Major: 18, DupWindow: 2 * time.Minute, Batched: phase%2 == 0,
-		}}
+		plan = Plan{Seed: phase, Set: loneRelay()}
+		plan.Set.Batched = phase%2 == 0
 		if d.set != nil {
 			d.set(&plan.Set)
 		}
