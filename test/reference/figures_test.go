@@ -87,6 +87,7 @@ func TestReadmeRepeatsMeasuredFigures(t *testing.T) {
 	claims := map[string]benchCell{
 		bold("events/s"):                {"backlog", "loopback", "events/s"},
 		bold("events a second"):         {"sustained", "the worst of 30m0s", "events/s"},
+		"lag of at most " + number:      {"sustained", "the worst of 30m0s", "lag s"},
 		bold("ms") + " after":           {"latency", "loopback", "p50 ms"},
 		bold("ms") + " if":              {"latency", "1ms round trip", "p50 ms"},
 		"NATS takes " + number + " ms":  {"latency", "1ms round trip", "ping ms"},
