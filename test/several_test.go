@@ -18,6 +18,9 @@ func TestSeveralServices(t *testing.T) {
 	for name, twoClusters := range map[string]bool{"one cluster": false, "two clusters": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if twoClusters {
+				sandbox.Full(t)
+			}
 			s := followSeveral(t, program, twoClusters)
 			s.moveReadModel()
 			s.isHealthy("orders", "ORDERS")

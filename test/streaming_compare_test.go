@@ -27,6 +27,9 @@ func TestStreamingEqualsProtocol1(t *testing.T) {
 		major := majors[seed%len(majors)]
 		t.Run(fmt.Sprintf("PostgreSQL %d, seed %d", major, seed), func(t *testing.T) {
 			t.Parallel()
+			if seed >= len(majors) {
+				sandbox.Full(t)
+			}
 			compareWithProtocol1(t, major, uint64(seed))
 		})
 	}

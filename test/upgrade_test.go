@@ -32,7 +32,7 @@ func TestUpgrade(t *testing.T) {
 			for name, stream := range map[string]func(*jetstream.StreamConfig){"in batches": batched, "one by one": window100ms} {
 				t.Run(name, func(t *testing.T) {
 					t.Parallel()
-					if name == "one by one" {
+					if name == "one by one" || isIntermediate(release) {
 						sandbox.Full(t)
 					}
 					upgradeAndBack(t, oldWorld(t, old.relay, stream), old.relay)
@@ -83,6 +83,14 @@ func TestUpgrade(t *testing.T) {
 			}
 		})
 	}
+}
+
+// isIntermediate reports whether a release is one of 0.2.0 to 0.10.0. A long run opens its data, and only the full run
+// lets it lead in turns with today's relay.
+func isIntermediate(release string) bool {
+	return slices.Contains([]string{
+		"88005e4", "be3f051", "da115ac", "d06f5ec", "a2279ad", "ab73fee", "e42558d", "973987c", "4954b2c",
+	}, release)
 }
 
 // fullIfRepeated leaves a case of 0.8.0 to 0.10.0 to the full run, because a later release has the same case in every

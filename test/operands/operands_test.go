@@ -10,7 +10,7 @@ import (
 
 func TestEveryOperandIsNeeded(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	for _, path := range pinned() {
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
