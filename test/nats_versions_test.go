@@ -2,7 +2,6 @@ package test
 
 import (
 	"errors"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -93,11 +92,11 @@ func TestSubjectFenceOnOlderNATS(t *testing.T) {
 
 func natsRelease(t *testing.T, binary string) string {
 	t.Helper()
-	release, err := exec.CommandContext(t.Context(), binary, "--version").Output()
+	release, err := sandbox.NATSRelease(t.Context(), binary)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return string(release)
+	return release
 }
 
 // natsBinariesOf returns the older servers whose version begins with a prefix.

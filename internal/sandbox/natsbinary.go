@@ -1,9 +1,11 @@
 package sandbox
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 )
@@ -11,8 +13,17 @@ import (
 // NATSBinaries returns the paths of the nats-server executables in RELAY_TEST_NATS_SERVERS, for [NATSConfig.Binary].
 func NATSBinaries() []string { return filepath.SplitList(os.Getenv("RELAY_TEST_NATS_SERVERS")) }
 
+// NATSRelease returns what a nats-server executable prints as its version.
+func NATSRelease(ctx context.Context, binary string) (string, error) {
+	release, err := exec.CommandContext(ctx, binary, "--version").Output()
+	if err != nil {
+		return "", fmt.Errorf("ask %s for its version: %w", binary, err)
+	}
+	return string(release), nil
+}
+
 // command returns how to run the server as a process, and a channel that is closed when it accepts clients.
-func (cfg *NATSConfig) command() (ProcessConfig, <-chan struct{}, error) {
+func (cfg *NATSConfig) command(ctx context.Context) (ProcessConfig, <-chan struct{}, error) {
 	ready := &lineSignal{line: []byte(readyLine), seen: make(chan struct{})}
 	if cfg.Binary == "" {
 		config, err := json.Marshal(cfg)
@@ -21,17 +32,28 @@ func (cfg *NATSConfig) command() (ProcessConfig, <-chan struct{}, error) {
 	}
 	ready.line = []byte("Server is ready")
 	args, err := cfg.flags()
-	return ProcessConfig{Path: cfg.Binary, Args: args, Env: cfg.binaryEnv(), Stderr: ready}, ready.seen, err
+	if err != nil {
+		return ProcessConfig{}, nil, err
+	}
+	env, err := cfg.binaryEnv(ctx)
+	return ProcessConfig{Path: cfg.Binary, Args: args, Env: env, Stderr: ready}, ready.seen, err
 }
 
-// binaryEnv gives a cluster's node one processor, because of a race at the start of NATS 2.10. That server starts the
-// goroutine of its Raft messages just before it stores the system account that the goroutine reads (setSystemAccount).
-// If a second processor runs the goroutine first, the node never sends one, and the cluster has "no suitable peers".
-func (cfg *NATSConfig) binaryEnv() []string {
+// binaryEnv gives a node of a NATS 2.10 cluster one processor, which all but rules out a race at its start. That server
+// starts the goroutine that sends its Raft messages just before it stores the account that the goroutine reads
+// (setSystemAccount). If the goroutine is first, the node stays mute, and the cluster has "no suitable peers".
+func (cfg *NATSConfig) binaryEnv(ctx context.Context) ([]string, error) {
 	if cfg.Node == nil {
-		return nil
+		return nil, nil
 	}
-	return []string{"GOMAXPROCS=1"}
+	release, err := NATSRelease(ctx, cfg.Binary)
+	if err != nil {
+		return nil, err
+	}
+	if !strings.Contains(release, "v2.10.") {
+		return nil, nil
+	}
+	return []string{"GOMAXPROCS=1"}, nil
 }
 
 // flags returns the configuration as the command line of nats-server.

@@ -118,7 +118,7 @@ func (n *NATSProcess) Start(ctx context.Context) error {
 	if n.proc != nil && n.proc.Running() {
 		return nil
 	}
-	command, ready, err := n.cfg.command()
+	command, ready, err := n.cfg.command(ctx)
 	if err != nil {
 		return fmt.Errorf("start NATS process: %w", err)
 	}
