@@ -10,6 +10,7 @@ import (
 
 // relay and the floor must both lie behind the proxy, or their ratio means nothing. The round trip is so long that a
 // busy machine alone does not cause such a delay.
+// The cluster's rows exist only below sameRegion, so this test does not check them.
 func TestLatencyIncludesTheDistance(t *testing.T) {
 	sandbox.Full(t)
 	out := run(t, "go", "run", ".", "--json", "--parts=latency", "--rtt=400ms", "--turns=1", "--steady=1s", "--idle=1s")
