@@ -51,7 +51,11 @@ func TestRollout(t *testing.T) {
 		sandbox.Full(t) // the next release has the same tables
 		rollOut(t, "4954b2c", inbox.DDL())
 	})
-	t.Run("0.11.0", func(t *testing.T) { rollOut(t, "3caa683", inbox.DDL()) })
+	t.Run("0.11.0", func(t *testing.T) {
+		sandbox.Full(t) // the next release has the same tables
+		rollOut(t, "3caa683", inbox.DDL())
+	})
+	t.Run("0.12.0", func(t *testing.T) { rollOut(t, "57b2d81", inbox.DDL()) })
 }
 
 func rollOut(t *testing.T, release, oldTables string) {

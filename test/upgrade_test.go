@@ -55,7 +55,7 @@ func TestUpgrade(t *testing.T) {
 				})
 			}
 			// Those count a sweep's rows, and mark the partitions of a job.
-			if slices.Contains([]string{"ab73fee", "e42558d", "973987c", "4954b2c", "3caa683"}, release) {
+			if slices.Contains([]string{"ab73fee", "e42558d", "973987c", "4954b2c", "3caa683", "57b2d81"}, release) {
 				t.Run("sweep", func(t *testing.T) {
 					t.Parallel()
 					fullIfRepeated(t, release)
@@ -68,7 +68,7 @@ func TestUpgrade(t *testing.T) {
 				})
 			}
 			// Their manual repair notes its rows in doubt.
-			if slices.Contains([]string{"e42558d", "973987c", "4954b2c", "3caa683"}, release) {
+			if slices.Contains([]string{"e42558d", "973987c", "4954b2c", "3caa683", "57b2d81"}, release) {
 				t.Run("repair", func(t *testing.T) {
 					t.Parallel()
 					fullIfRepeated(t, release)
@@ -85,19 +85,19 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// isIntermediate reports whether a release is one of 0.2.0 to 0.10.0. A long run opens its data, and only the full run
+// isIntermediate reports whether a release is one of 0.2.0 to 0.11.0. A long run opens its data, and only the full run
 // lets it lead in turns with today's relay.
 func isIntermediate(release string) bool {
 	return slices.Contains([]string{
-		"88005e4", "be3f051", "da115ac", "d06f5ec", "a2279ad", "ab73fee", "e42558d", "973987c", "4954b2c",
+		"88005e4", "be3f051", "da115ac", "d06f5ec", "a2279ad", "ab73fee", "e42558d", "973987c", "4954b2c", "3caa683",
 	}, release)
 }
 
-// fullIfRepeated leaves a case of 0.8.0 to 0.10.0 to the full run, because a later release has the same case in every
+// fullIfRepeated leaves a case of 0.8.0 to 0.11.0 to the full run, because a later release has the same case in every
 // long run.
 func fullIfRepeated(t *testing.T, release string) {
 	t.Helper()
-	if slices.Contains([]string{"e42558d", "973987c", "4954b2c"}, release) {
+	if slices.Contains([]string{"e42558d", "973987c", "4954b2c", "3caa683"}, release) {
 		sandbox.Full(t)
 	}
 }
