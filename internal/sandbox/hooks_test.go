@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/nats-io/nats.go/jetstream"
@@ -34,13 +35,31 @@ func replicate(t *testing.T, url, slot string) *pgconn.PgConn {
 	return conn
 }
 
-// nextCommit reads up to the next commit and returns its end.
-func nextCommit(t *testing.T, conn *pgconn.PgConn) pglogrepl.LSN {
+// receiveWaking returns the session's next message. The walsender of PostgreSQL 18 can sleep through a commit, so
+// writer wakes it with more WAL, which pgoutput does not send. A status update would not pass a proxy that holds them.
+func receiveWaking(
+	t *testing.T, session *pgconn.PgConn, writer *pgx.Conn, deadline time.Time,
+) (pgproto3.BackendMessage, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
-	defer cancel()
+	for time.Now().Before(deadline) {
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		msg, err := session.ReceiveMessage(ctx)
+		cancel()
+		if !pgconn.Timeout(err) {
+			return msg, err
+		}
+		exec(t, writer, "SELECT pg_logical_emit_message(false, 'wake', '')")
+	}
+	t.Fatal("the awaited message has not come")
+	return nil, nil
+}
+
+// nextCommit reads up to the next commit and returns its end. writer is another connection to the same server.
+func nextCommit(t *testing.T, session *pgconn.PgConn, writer *pgx.Conn) pglogrepl.LSN {
+	t.Helper()
+	deadline := time.Now().Add(limit)
 	for {
-		msg, err := conn.ReceiveMessage(ctx)
+		msg, err := receiveWaking(t, session, writer, deadline)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,9 +110,9 @@ func TestHoldConfirmAbove(t *testing.T) {
 	proxied := strings.Replace(strings.Replace(url, pg.Addr(), p.Addr(), 1), "sslmode=disable", "sslmode=prefer", 1)
 	session := replicate(t, proxied, slot)
 	exec(t, conn, "INSERT INTO x VALUES (1)")
-	first := nextCommit(t, session)
+	first := nextCommit(t, session, conn)
 	exec(t, conn, "INSERT INTO x VALUES (2)")
-	second := nextCommit(t, session)
+	second := nextCommit(t, session, conn)
 
 	held := p.HoldConfirmAbove(first)
 	confirm(t, session, first)
@@ -114,7 +133,7 @@ func TestHoldConfirmAbove(t *testing.T) {
 		t.Error(err)
 	}
 	exec(t, conn, "INSERT INTO x VALUES (3)") // the other direction goes on
-	third := nextCommit(t, session)
+	third := nextCommit(t, session, conn)
 	p.Release()
 	sandbox.WaitFor(t, limit, "the second confirmation", confirmed(second))
 	confirm(t, session, third) // and nothing is held from now on
@@ -149,14 +168,10 @@ func TestPgHookSeesTheServersMessages(t *testing.T) {
 	})
 	session := replicate(t, strings.Replace(url, pg.Addr(), p.Addr(), 1), slot)
 	exec(t, conn, "INSERT INTO x VALUES (repeat('x', 100000))")
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
-	defer cancel()
+	deadline := time.Now().Add(limit)
 	inserts := 0
 	for {
-		msg, err := session.ReceiveMessage(ctx)
-		if ctx.Err() != nil {
-			t.Fatal(err)
-		}
+		msg, err := receiveWaking(t, session, conn, deadline)
 		if err != nil {
 			break
 		}

@@ -41,23 +41,43 @@ func (r *bareReader) read(ctx context.Context, database, name string) (err error
 		PluginArgs: []string{"proto_version '2'", "streaming 'on'", "publication_names '" + name + "'"},
 	})
 	r.streamed = map[uint32]int64{}
-	for reported := time.Now(); err == nil; {
-		var message pgproto3.BackendMessage
-		if message, err = conn.ReceiveMessage(ctx); err != nil {
-			break
-		}
-		switch m := message.(type) {
-		case *pgproto3.ErrorResponse:
-			err = pgconn.ErrorResponseToPgError(m)
-		case *pgproto3.CopyData:
-			err = r.take(m.Data)
-		}
-		if err == nil && time.Since(reported) > 100*time.Millisecond {
-			reported = time.Now()
-			err = pglogrepl.SendStandbyStatusUpdate(ctx, conn, pglogrepl.StandbyStatusUpdate{WALWritePosition: r.readTo})
-		}
+	for err == nil {
+		err = r.readAndReport(ctx, conn)
 	}
 	return fmt.Errorf("bare reader: %w", err)
+}
+
+// readAndReport reads for a tenth of a second, and then sends a status update. It does so even if nothing has arrived,
+// because the walsender of PostgreSQL 18 can sleep through a commit until an update wakes it.
+func (r *bareReader) readAndReport(ctx context.Context, conn *pgconn.PgConn) error {
+	due := time.Now().Add(100 * time.Millisecond)
+	if err := conn.Conn().SetReadDeadline(due); err != nil {
+		return err
+	}
+	for time.Now().Before(due) {
+		err := r.receive(ctx, conn)
+		if pgconn.Timeout(err) && ctx.Err() == nil {
+			break
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return pglogrepl.SendStandbyStatusUpdate(ctx, conn, pglogrepl.StandbyStatusUpdate{WALWritePosition: r.readTo})
+}
+
+func (r *bareReader) receive(ctx context.Context, conn *pgconn.PgConn) error {
+	message, err := conn.ReceiveMessage(ctx)
+	if err != nil {
+		return err
+	}
+	switch m := message.(type) {
+	case *pgproto3.ErrorResponse:
+		return pgconn.ErrorResponseToPgError(m)
+	case *pgproto3.CopyData:
+		return r.take(m.Data)
+	}
+	return nil
 }
 
 func (r *bareReader) take(data []byte) error {

@@ -48,6 +48,11 @@ func decodeOnly(ctx context.Context, in input, m *meter) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+		if msg.Kind == replication.None { // a status update wakes a walsender that sleeps through a commit
+			if err := session.Flush(time.Now()); err != nil {
+				return err
+			}
+		}
 		if msg.Kind != replication.Event {
 			continue
 		}

@@ -46,6 +46,7 @@ type reader struct {
 
 	announced map[string]string // what a table's last announcement said
 	at        []pglogrepl.LSN   // where their commit records begin
+	reported  pglogrepl.LSN     // in this connection's last status update
 }
 
 const patience = 30 * time.Second // more than any server needs, also on a busy machine
@@ -73,6 +74,7 @@ func (r *reader) open(timeout time.Duration, name string) bool {
 		r.t.Fatal(err)
 	}
 	r.conn, r.announced = conn, map[string]string{}
+	r.reported = 0
 	return true
 }
 
@@ -92,11 +94,23 @@ func (r *reader) next(wait time.Duration) (msg pgproto3.BackendMessage, ended st
 	return msg, ""
 }
 
+// nextWaking is next for a reader that awaits a commit. The walsender of PostgreSQL 18 can sleep through one, so the
+// last status update is repeated each second, which wakes it and confirms nothing new.
+func (r *reader) nextWaking(deadline time.Time) (msg pgproto3.BackendMessage, ended string) {
+	for {
+		msg, ended = r.next(time.Second)
+		if msg != nil || ended != "" || time.Now().After(deadline) {
+			return msg, ended
+		}
+		r.update(r.reported, false)
+	}
+}
+
 // read notes n transactions.
 func (r *reader) read(n int) {
 	r.t.Helper()
 	for deadline := time.Now().Add(patience); n > 0; {
-		msg, ended := r.next(time.Until(deadline))
+		msg, ended := r.nextWaking(deadline)
 		data, ok := msg.(*pgproto3.CopyData)
 		if ended != "" || !ok {
 			r.db.explain(r.t)
@@ -171,6 +185,7 @@ func (r *reader) rest() {
 // update sends a status update.
 func (r *reader) update(confirmed pglogrepl.LSN, ask bool) {
 	r.t.Helper()
+	r.reported = confirmed
 	err := pglogrepl.SendStandbyStatusUpdate(r.t.Context(), r.conn, pglogrepl.StandbyStatusUpdate{
 		WALWritePosition: confirmed, WALFlushPosition: confirmed, WALApplyPosition: confirmed, ReplyRequested: ask,
 	})
