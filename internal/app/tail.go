@@ -28,6 +28,7 @@ const tailPause = time.Second
 func (a *app) tailCommand() *cli.Command {
 	since := newSetting("since", "",
 		fmt.Sprintf("`duration or sequence` to start at, for example 10m or 1204331; the last %d messages by default", tailLast))
+	until := newFilter("until", "`sequence` to end at; needs --since, and implies --no-follow")
 	limit := newSetting("limit", "", "exit after this `number` of messages")
 	noFollow := newSwitch("no-follow", "exit after the newest message")
 	body := newSwitch("body", "show the payload, too")
@@ -37,7 +38,7 @@ func (a *app) tailCommand() *cli.Command {
 		"show only the events whose subject matches this `pattern`, for example 'outbox.order.*'; searches like --aggregate")
 	groups := groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("tail", "follow the stream and print one event per line; read-only", groups,
-		[]*setting{aggregate, subjects, since, limit, noFollow, body},
+		[]*setting{aggregate, subjects, since, until, limit, noFollow, body},
 		func(*common) work {
 			t := tail{out: a.stdout, limit: a.reader.number(limit, 1, 1<<40)}
 			t.cfg = stream.FollowConfig{Last: tailLast, Once: a.reader.flag(noFollow), Bodies: a.reader.flag(body)}
@@ -47,6 +48,7 @@ func (a *app) tailCommand() *cli.Command {
 				t.cfg.Last = uint64(t.limit)
 			}
 			a.readSince(since, &t.cfg)
+			a.readUntil(until, &t)
 			t.filter = tailFilter{aggregate: a.reader.text(aggregate), subjects: a.readSubjectFilter(subjects)}
 			if t.filter.given() {
 				a.beginSearch(&t)
@@ -116,12 +118,33 @@ func (a *app) readSince(s *setting, cfg *stream.FollowConfig) {
 	cfg.Since = time.Now().Add(-d)
 }
 
+// readUntil sets the last sequence that tail reads. Unlike --limit, that takes in no later message if some are gone.
+func (a *app) readUntil(s *setting, t *tail) {
+	text := a.reader.text(s)
+	if text == "" {
+		return
+	}
+	n, err := typed.Int(text)
+	switch {
+	case err != nil || n <= 0:
+		a.reader.wrong(s, text, "want a sequence of the stream from 1 on")
+	case t.cfg.Last != 0: // readSince clears it
+		a.reader.wrong(s, text, "give --since, too")
+	case uint64(n) < t.cfg.From:
+		a.reader.wrong(s, text, "want a sequence that is not below --since")
+	default:
+		t.until = uint64(n)
+		t.cfg.Once = true
+	}
+}
+
 // tail prints a stream's messages.
 type tail struct {
 	c     common
 	out   io.Writer
 	cfg   stream.FollowConfig // show moves its start behind each message, so that a new connection continues there
 	limit int                 // 0: none
+	until uint64              // the last sequence to show; 0: none
 	// ownSlot is the slot beside which the text calls the events of other relays foreign. It is empty unless the
 	// operator has named one, because the default may well be the slot of another service.
 	ownSlot string
@@ -186,8 +209,11 @@ func (t *tail) continueAt(sequence uint64) {
 }
 
 // show prints a message that passes the filter. It sets t.cfg to start at the next message, so that a new connection
-// continues there. It returns errTailEnough once t.limit messages are shown; a limit of 0 is none.
+// continues there. It returns errTailEnough behind t.until, and once t.limit messages are shown.
 func (t *tail) show(m stream.Message) error {
+	if t.until != 0 && m.Sequence > t.until {
+		return errTailEnough
+	}
 	t.continueAt(m.Sequence + 1)
 	t.seen++
 	if !t.filter.matches(&m) {

@@ -156,7 +156,7 @@ func (t *tail) searchStream(ctx context.Context) error {
 			return err
 		}
 	}
-	last := r.Stream.LastSeq
+	last := min(r.Stream.LastSeq, cmp.Or(t.until, r.Stream.LastSeq))
 	var showErr error
 	err = r.Scan(ctx, from, last, func(m stream.Message) bool {
 		t.search.advance(m.Sequence-from, last-from+1)
