@@ -10,6 +10,7 @@ import (
 	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/evidence/rowset"
 	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 )
 
@@ -68,6 +69,10 @@ func (a *acceptance) compareAndStore(ctx context.Context, conn *pgx.Conn) error 
 	options.NoLeader = true // read an idle slot at once, without waiting again for a standby to take it
 	return compare(ctx, conn, a.all, options, func(ctx context.Context, c *comparison) error {
 		a.report = c.report
+		// Once this comparison is stored, no later one reports the rolled-back events.
+		if err := c.LogRollbacks(ctx, servers.LogOf(a.Config.Config)); err != nil {
+			return err
+		}
 		return c.storeResult(ctx, conn)
 	})
 }

@@ -168,12 +168,8 @@ func (m *manual) attempt(ctx context.Context) error {
 		m.agreed = agreed && !m.DryRun // a dry run shows its plan, and carries nothing out
 		m.report = c.report
 		m.slotGone = c.SlotGone
-		// The later comparisons are told whether no relay had served the tables, and how many rolled-back events have
-		// been logged already.
-		m.options.Prior = reconcile.Prior{
-			NeverServed: c.NeverServed,
-			RolledBack:  max(c.RolledBack, m.options.Prior.RolledBack),
-		}
+		// The later comparisons are told whether no relay had served the tables, and which rollback has been logged.
+		m.options.Prior = reconcile.Prior{NeverServed: c.NeverServed, RolledBack: c.RolledBack}
 		return err
 	})
 	// An error of Agree ends the repair, even if the comparison has given way to a migration during the question.

@@ -14,6 +14,7 @@ const (
 	slotInDanger
 	eventsMissing
 	eventsUnverified
+	eventsRolledBack
 	consumersStalled
 	consumersLate
 	twoPrimaries
@@ -37,6 +38,8 @@ func Headline(f finding.Finding, all finding.List, leading bool) string {
 		return "a replica of the stream is silent"
 	case eventsUnverified:
 		return "some events are unverified"
+	case eventsRolledBack:
+		return "published events were rolled back"
 	case consumersStalled:
 		return consumersHeadline(f, all, leading, "stalled")
 	case consumersLate:

@@ -27,11 +27,12 @@ var meanings = map[finding.Code]meaning{ //nolint:gochecknoglobals // constant
 	finding.PartitionsEnd: {stage: apart},
 
 	// Events of the past keep no relay from running.
-	finding.EventsMissing:   {prerequisites: finding.Warn, stage: apart, headline: eventsMissing, resolution: ByNoneMissing},
-	finding.EventsUnknown:   {headline: eventsUnverified, resolution: ByNoneUnknown},
-	finding.AuditStale:      {resolution: ByFreshAudit},
-	finding.StreamRegressed: {resolution: ByCleanSweep},
-	finding.StreamRemade:    {resolution: ByCleanSweep},
+	finding.EventsMissing:    {prerequisites: finding.Warn, stage: apart, headline: eventsMissing, resolution: ByNoneMissing},
+	finding.EventsUnknown:    {headline: eventsUnverified, resolution: ByNoneUnknown},
+	finding.EventsRolledBack: {headline: eventsRolledBack},
+	finding.AuditStale:       {resolution: ByFreshAudit},
+	finding.StreamRegressed:  {resolution: ByCleanSweep},
+	finding.StreamRemade:     {resolution: ByCleanSweep},
 
 	// The catalog shows these for as long as they last.
 	finding.SlotCatalogOld:            {resolution: ByInspection},

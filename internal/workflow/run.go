@@ -169,6 +169,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 		SweepRate: cmp.Or(o.SweepRate, audit.DefaultSweepRate), SendLate: healer.sendLate,
 	}
 	m.Audit = auditor.Summary
+	m.LastRollback = auditor.LastRollback
 	m.StreamSettled = watch.settledAt
 	m.Hosts = hosts.findings
 	worker := &retentionWorker{Pipeline: p, age: o.Retention, status: relay.Status, partitions: keeper}

@@ -13,7 +13,6 @@ import (
 // each restart of the comparison.
 func (p Pipeline) Verify(ctx context.Context, cfg balance.Config) (*balance.Report, error) {
 	cfg = p.comparing(cfg, "verify")
-	cfg.Config = servers.Logging(cfg.Config, p.Log)
 	cfg.KeepsSnapshot = func(reason string) {
 		clearProgress(cfg)
 		p.Log.Info("starting again, and keeping the snapshot", "work", "verify", "reason", reason)
@@ -25,10 +24,10 @@ func (p Pipeline) Verify(ctx context.Context, cfg balance.Config) (*balance.Repo
 	return report, nil
 }
 
-// comparing returns cfg with the pipeline's servers, and with hooks that log when the comparison gives way, as to a
-// migration, and starts again. work names the command in the log.
+// comparing returns cfg with the pipeline's servers and log, and with hooks that log when the comparison gives way, as
+// to a migration, and starts again. work names the command in the log.
 func (p Pipeline) comparing(cfg balance.Config, work string) balance.Config {
-	cfg.Config = p.Config
+	cfg.Config = servers.Logging(p.Config, p.Log)
 	cfg.GaveWay = func(reason string) {
 		clearProgress(cfg)
 		p.Log.Info("giving way, and starting again", "work", work, "reason", reason)

@@ -29,7 +29,7 @@ const (
 	DefaultSweepRate = 1_000_000
 )
 
-// Auditor audits one slot while its relay leads. Only Summary may be called concurrently.
+// Auditor audits one slot while its relay leads. Only Summary and LastRollback may be called concurrently.
 type Auditor struct {
 	servers.Config
 	// Every is the least pause between two passes. If it is negative, the only passes are those that the ledger needs.
@@ -50,6 +50,7 @@ type Auditor struct {
 	working atomic.Int64
 	// sweepsFail means that the sweeps of a large table keep failing. noteSweepFailure sets and clears it.
 	sweepsFail atomic.Bool
+	rollback   atomic.Pointer[ledger.Rollback] // see LastRollback
 	term
 	failures int             // turns in a row that have failed; one while the relay itself waits does not count
 	warned   bool            // the log has said that the audit keeps failing; cleared when turns and sweeps succeed
@@ -119,6 +120,7 @@ func (a *Auditor) endTerm() {
 	a.term = term{}
 	a.working.Store(0)
 	a.sweepsFail.Store(false)
+	a.rollback.Store(nil)
 }
 
 // takeTurn connects and takes a turn. The turn is cancelled when the relay's session with that number ends, or when it

@@ -175,6 +175,7 @@ func (a *Auditor) checkLedger(
 	if err != nil {
 		return err
 	}
+	a.rollback.Store(new(now.header.RolledBack))
 	a.session.checked = now.stream
 	now.newest = now.view.Newest
 	a.Recorder.Enable(true)

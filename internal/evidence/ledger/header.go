@@ -48,10 +48,22 @@ func (h *Header) Distrust() string {
 	return ""
 }
 
-// Rollback counts the stored events whose transactions a failover or a restore has undone.
+// Rollback describes the stored events whose transactions a failover or a restore has undone.
 type Rollback struct {
 	Events uint64    `json:"events"`
 	Found  time.Time `json:"found"`
+
+	// The rest says where the events are, so that their list outlasts the log. An earlier release stores none of it.
+	Stream   string `json:"stream,omitempty"`
+	First    uint64 `json:"first,omitempty"`
+	Last     uint64 `json:"last,omitempty"`
+	Subjects string `json:"subjects,omitempty"` // a filter that matches all of them; "" if there is none
+	Inexact  string `json:"inexact,omitempty"`  // how the messages there differ from those events; "" if they do not
+}
+
+// SameEvents reports whether two findings are of one rollback.
+func (r Rollback) SameEvents(other Rollback) bool {
+	return r.Events == other.Events && r.First == other.First && r.Last == other.Last
 }
 
 // ReaderVersion keeps a release that does not know losses from reading the ledger while a row depends on one. It would

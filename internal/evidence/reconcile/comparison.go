@@ -44,8 +44,8 @@ type Options struct {
 
 // Prior is what the first comparison of a repair has found, and the later ones no longer can.
 type Prior struct {
-	NeverServed bool   // no relay had served the tables
-	RolledBack  uint64 // events that were logged as rolled back
+	NeverServed bool            // no relay had served the tables
+	RolledBack  ledger.Rollback // that was logged
 }
 
 // Comparison collects the evidence for a selection, and can read further rows and messages while it lasts. It belongs
@@ -53,9 +53,9 @@ type Prior struct {
 type Comparison struct {
 	Options
 	Evidence
-	// RolledBack counts the events that this comparison, or a prior one, has logged as rolled back. WriteLedger notes
-	// it for status.
-	RolledBack uint64
+	// RolledBack is the rollback that this comparison, or a prior one, has logged. WriteLedger stores it for status and
+	// the alert.
+	RolledBack ledger.Rollback
 
 	nc     *nats.Conn
 	ledger ledger.Ledger // outside the snapshot of the rows

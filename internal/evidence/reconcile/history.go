@@ -99,7 +99,7 @@ type History struct {
 	First     uint64 // the sequence of the first of the named events
 	NumericID bool   // the newest has an id that a sequence can issue again
 
-	sequences []uint64 // of the named events, ascending; only the lowest mostNamed
+	lost lostEvents // the named events
 }
 
 // History assesses the database's past: which stored events were rolled back, and whether there is a second primary. It
@@ -137,7 +137,7 @@ func (c *Comparison) History(ctx context.Context, in Inquiry) (h History, err er
 }
 
 // findOrphans counts the orphans: the slot's messages whose transactions this database does not show as committed. It
-// returns their number and commit times, with the last commit among the slot's other events. In h it sets sequences,
+// returns their number and commit times, with the last commit among the slot's other events. In h it sets lost,
 // First and NumericID.
 func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (orphans history.Orphans, err error) {
 	var lastSequence uint64 // of the message of another history that committed last
@@ -158,7 +158,7 @@ func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (o
 				ofThisHistory(p)
 			case c.outcomeOf(&g, &p) != verdict.Committed:
 				orphans.Events++
-				h.keepLowest(p.Sequence)
+				h.lost.add(p.Sequence)
 				ofAnotherHistory(p)
 			// The message's id may belong to another row now. But if the ledger was empty, the lack of a receipt shows
 			// nothing, and the message may be this server's own.
@@ -174,18 +174,12 @@ func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (o
 		return orphans, err
 	}
 	if orphans.Events > 0 {
-		h.First = in.ReissuedIn.With(h.sequences[0]).First
+		h.First = in.ReissuedIn.With(h.lost.lowest[0]).First
 	}
 	orphans.Reissued = in.Reissued
+	h.lost.reissued = in.Reissued
 	err = c.describeLastOrphan(ctx, lastSequence, &orphans, h)
 	return orphans, err
-}
-
-// keepLowest adds an orphan's sequence to h.sequences, which keeps the lowest mostNamed in ascending order.
-func (h *History) keepLowest(sequence uint64) {
-	at, _ := slices.BinarySearch(h.sequences, sequence)
-	h.sequences = slices.Insert(h.sequences, at, sequence)
-	h.sequences = h.sequences[:min(len(h.sequences), mostNamed)]
 }
 
 // describeLastOrphan reads the message of another history that committed last. It notes in h whether its id is a

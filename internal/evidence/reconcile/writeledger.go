@@ -224,8 +224,8 @@ func (c *Comparison) write(ctx context.Context, additions *extsort.Sorter[additi
 			c.losses.Observed = c.Observed
 			c.losses.applyTo(h)
 		}
-		if c.RolledBack > 0 {
-			h.RolledBack = ledger.Rollback{Events: c.RolledBack, Found: c.Rows.Now.UTC()}
+		if err := c.noteRollback(ctx, h); err != nil {
+			return err
 		}
 		// Both headers now have the losses that were stored when the comparison began, and those that it has found. If
 		// another process has stored a loss since, the verdicts do not reflect it, and cannot clear Unrepaired.

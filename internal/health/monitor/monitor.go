@@ -12,6 +12,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/stream"
@@ -49,6 +50,8 @@ type Monitor struct {
 	Find func(ctx context.Context, id string) finding.List
 	// Audit returns the result of the audit, or nil. May be nil.
 	Audit func() *diagnosis.Summary
+	// LastRollback returns the last rollback that relay_state has, nil while that is not known.
+	LastRollback func() *ledger.Rollback
 	// StreamSettled returns when the stream's settings were last found to be the accepted ones. May be nil.
 	StreamSettled func() time.Time
 	// Hosts returns the findings about hosts of the database URL that are writable at once.
@@ -70,6 +73,8 @@ func New(f Facts, log *slog.Logger) *Monitor {
 	m.Metrics.ofRedundancy(func() finding.List { return m.Hosts() }, m.recentView)
 	m.Metrics.ofFullness(m.recentView)
 	m.Metrics.ofAudit(m.audited)
+	m.LastRollback = func() *ledger.Rollback { return nil }
+	m.Metrics.ofRollback(func() *ledger.Rollback { return m.LastRollback() })
 	return m
 }
 

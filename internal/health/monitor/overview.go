@@ -25,7 +25,7 @@ type overview struct {
 func (m *Monitor) overview(now time.Time) overview {
 	s := overview{status: m.relay.Status(), rates: RatesOf(m.history.looks())}
 	s.danger = JudgeSlot(s.status.Slot, s.status.Provider, s.rates)
-	s.Catalog = slices.Concat(s.status.Findings, m.Hosts())
+	s.Catalog = slices.Concat(s.status.Findings, m.Hosts(), m.rollbackFindings(now))
 	s.Audit = m.audited()
 	s.Subject = m.facts.Subject
 	s.Fence = m.facts.Fence

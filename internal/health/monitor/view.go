@@ -109,8 +109,8 @@ func (v *pageView) addFaults(seen overview) {
 	for _, f := range diagnosis.Diagnose(seen.Faults()) {
 		switch mild := f.Level < finding.Fail; {
 		case f.Code == finding.SlotUnreserved, f.Code == finding.EventsParked: // shown elsewhere on the page
-		case f.Code == finding.SecondPrimary, f.Code == finding.StreamReplicaBehind: // incidents, unlike the advice below
-			v.Trouble = append(v.Trouble, f)
+		case f.Code == finding.SecondPrimary, f.Code == finding.StreamReplicaBehind, f.Code == finding.EventsRolledBack:
+			v.Trouble = append(v.Trouble, f) // incidents, unlike the advice below
 		case mild && slices.Contains(seen.Catalog, f):
 			v.SlotAdvice = append(v.SlotAdvice, f)
 		case mild && slices.Contains(settings, f) && !slices.Contains(limits, f):
