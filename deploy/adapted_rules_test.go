@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// The manual has rules for a team to adapt. Each is quiet while its series exists, and fires once that is gone.
+// The manual has rules for a team to adapt. Each is quiet while its series exists, and fires once that is gone, although
+// namesakes in another cluster and another namespace still have theirs.
 func TestRulesToAdapt(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../docs/reference/alerts.md")
@@ -45,7 +46,20 @@ func TestRulesToAdapt(t *testing.T) {
 		}
 		series = append(series, wait(instance, "shipping")+vanishes, wait(instance, "shipping-3")+vanishes)
 	}
+	prod := production()
+	var namesakes []string
+	for _, text := range series {
+		namesakes = append(namesakes, strings.Replace(text, vanishes, stays, 1))
+	}
+	series = slices.Concat(
+		prod.scrapes(series...), twins()["cluster"].scrapes(namesakes...), twins()["namespace"].scrapes(namesakes...),
+	)
+
 	for i, want := range []int{26, 31, 31} {
+		// absent() takes no labels from an expression, so the rule has to set them.
+		if labels := rules[i].Labels; labels["cluster"] != prod.cluster || labels["namespace"] != prod.namespace {
+			t.Errorf("%s has the labels %v", rules[i].Alert, labels)
+		}
 		var fired []int
 		for minute := range firing(t, rules[i], prometheus(t, series), 0, 40) {
 			fired = append(fired, minute)

@@ -17,33 +17,49 @@ type panel struct {
 	GridPos struct{ X, Y, W, H int }
 	Targets []struct {
 		Expr           string
+		LegendFormat   string
 		Instant, Range bool
 	}
 	FieldConfig struct{ Defaults colouring }
 }
 
-func readPanels(t *testing.T) []panel {
+// variable is a choice at the top of the dashboard.
+type variable struct {
+	Name, AllValue string
+	IncludeAll     bool
+	Current        struct{ Value string }
+}
+
+type dashboard struct {
+	Title, UID string
+	Templating struct{ List []variable }
+	Panels     []panel
+}
+
+func readDashboard(t *testing.T) dashboard {
 	t.Helper()
 	text, err := os.ReadFile("grafana/relay.json")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var board struct {
-		Title, UID string
-		Panels     []panel
-	}
+	var board dashboard
 	if err := json.Unmarshal(text, &board); err != nil {
 		t.Fatal(err)
 	}
 	if board.Title == "" || board.UID == "" || len(board.Panels) == 0 {
 		t.Fatalf("%+v", board)
 	}
-	return board.Panels
+	return board
 }
 
-// forAllJobs replaces Grafana's variables in a query.
-func forAllJobs(expr string) string {
-	return strings.NewReplacer("$job", ".*", "$__rate_interval", "2m").Replace(expr)
+func readPanels(t *testing.T) []panel {
+	t.Helper()
+	return readDashboard(t).Panels
+}
+
+// forAllDeployments replaces Grafana's variables in a query.
+func forAllDeployments(expr string) string {
+	return strings.NewReplacer("$cluster", ".*", "$namespace", ".*", "$job", ".*", "$__rate_interval", "2m").Replace(expr)
 }
 
 // The dashboard is JSON whose questions are PromQL, its panels do not overlap, and each says what it shows.
@@ -67,7 +83,7 @@ func TestDashboard(t *testing.T) {
 			t.Errorf("panel %q asks nothing", p.Title)
 		}
 		for _, target := range p.Targets {
-			if _, err := parser.NewParser(parser.Options{}).ParseExpr(forAllJobs(target.Expr)); err != nil {
+			if _, err := parser.NewParser(parser.Options{}).ParseExpr(forAllDeployments(target.Expr)); err != nil {
 				t.Errorf("panel %q: %v", p.Title, err)
 			}
 		}

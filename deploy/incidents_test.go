@@ -76,13 +76,17 @@ func recordStories(t *testing.T) map[string][]phase {
 }
 
 // judgeStory demands a phase's alerts, and no others, in its last minute. In its earlier minutes, only an alert that
-// begins or ends with the phase may go either way.
+// begins or ends with the phase may go either way. A healthy twin must change none of those alerts.
 func judgeStory(t *testing.T, story []phase) {
 	t.Helper()
 	r := stretch(t, story)
-	ask := prometheus(t, r.series(t))
+	series := r.series(t)
+	ask := prometheus(t, series)
 	for _, rule := range load(t, watchRulesFile, inboxRulesFile) {
 		fired := firing(t, rule, ask, 0, r.lastMinute())
+		if len(fired) > 0 {
+			checkBesideTwins(t, rule, series, r.lastMinute())
+		}
 		first := 0
 		wantedBefore := false
 		for _, p := range story {

@@ -17,7 +17,7 @@ func firstQuery(t *testing.T, title string, series []string) (panel, promql.Vect
 	if i < 0 {
 		t.Fatalf("there is no panel %q", title)
 	}
-	result, err := prometheus(t, series)(t.Context(), forAllJobs(panels[i].Targets[0].Expr), atMinute(scraped))
+	result, err := prometheus(t, series)(t.Context(), forAllDeployments(panels[i].Targets[0].Expr), atMinute(scraped))
 	if err != nil {
 		t.Fatalf("panel %q: %v", title, err)
 	}
@@ -92,6 +92,26 @@ func TestPanelsOfTheWatcher(t *testing.T) {
 		p, got := firstQuery(t, title, series)
 		if len(got) != 1 || got[0].F != want || strings.Contains(p.Targets[0].Expr, "$job") {
 			t.Errorf("%s: %s gives %v, want %v", title, p.Targets[0].Expr, got, want)
+		}
+	}
+}
+
+func TestDeadDeploymentKeepsItsTileBesideATwin(t *testing.T) {
+	t.Parallel()
+	dead := production().scrapes("relay_leader" + one + " 1x10 stale")
+	for label, twin := range twins() {
+		p, tiles := firstQuery(t, "Leaders", slices.Concat(dead, twin.scrapes(healthySeries(scraped)...)))
+		got := map[deployment]string{}
+		for _, tile := range tiles {
+			of := deployment{
+				cluster:   tile.Metric.Get("cluster"),
+				namespace: tile.Metric.Get("namespace"),
+				jobPrefix: strings.TrimSuffix(tile.Metric.Get("job"), "relay"),
+			}
+			got[of] = p.FieldConfig.Defaults.of(tile.F)
+		}
+		if want := map[deployment]string{production(): "red", twin: "green"}; !maps.Equal(got, want) {
+			t.Errorf("beside a twin with another %s: %v, want %v", label, got, want)
 		}
 	}
 }

@@ -49,8 +49,7 @@ func evaluate(t *testing.T, alert string, series []string, last int) map[int]str
 // evaluateFrom is evaluate for a Prometheus that loads the rule at the first minute.
 func evaluateFrom(t *testing.T, alert string, series []string, first, last int) map[int]string {
 	t.Helper()
-	all := load(t, rulesFile, inboxRulesFile, watchRulesFile)
-	rule := all[slices.IndexFunc(all, func(r rulefmt.Rule) bool { return r.Alert == alert })]
+	rule := ruleOf(t, alert)
 	ask := prometheus(t, series)
 	fired := map[int]string{}
 	for minute, samples := range firing(t, rule, ask, first, last) {

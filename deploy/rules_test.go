@@ -31,15 +31,17 @@ type alertTest struct {
 	over   int // minute at which it does not fire any more, after a recovery
 }
 
+func (a alertTest) lastMinute() int { return max(a.quiet, a.fires, a.over, 60) }
+
 const (
 	one = `{job="relay", instance="a"}`
 	two = `{job="relay", instance="b"}`
 	gib = 1 << 30
 )
 
-// pod returns what kube-state-metrics reports of a relay's container.
+// pod returns what kube-state-metrics reports of a relay's container. The test beside a twin adds the namespace.
 func pod(exitCode, restarts, ready string) []string {
-	const prefix, labels = "kube_pod_container_status_", `{container="relay", namespace="n", pod="p"} `
+	const prefix, labels = "kube_pod_container_status_", `{container="relay", pod="p"} `
 	return []string{prefix + "last_terminated_exitcode" + labels + exitCode, prefix + "restarts_total" + labels + restarts, prefix + "ready" + labels + ready}
 }
 
@@ -147,10 +149,12 @@ func alertTests() []alertTest {
 	}
 }
 
+func allAlertTests() []alertTest { return slices.Concat(alertTests(), watchAlertTests()) }
+
 func TestRules(t *testing.T) {
 	t.Parallel()
 	tested := map[string]bool{}
-	for _, test := range append(alertTests(), watchAlertTests()...) {
+	for _, test := range allAlertTests() {
 		if test.fires > 0 {
 			tested[test.alert] = true
 			if test.over <= test.fires {
@@ -159,7 +163,7 @@ func TestRules(t *testing.T) {
 		}
 		t.Run(test.alert+"/"+test.name, func(t *testing.T) {
 			t.Parallel()
-			fired := evaluate(t, test.alert, test.series, max(test.quiet, test.fires, test.over, 60))
+			fired := evaluate(t, test.alert, test.series, test.lastMinute())
 			if fired[test.quiet] != "" {
 				t.Errorf("fires at minute %d", test.quiet)
 			}
@@ -227,6 +231,16 @@ func TestRulesNameTheRunbook(t *testing.T) {
 			t.Errorf("%s: docs/runbook.md has no section %q", rule.Alert, section)
 		}
 	}
+}
+
+func ruleOf(t *testing.T, alert string) rulefmt.Rule {
+	t.Helper()
+	all := load(t, rulesFile, inboxRulesFile, watchRulesFile)
+	i := slices.IndexFunc(all, func(r rulefmt.Rule) bool { return r.Alert == alert })
+	if i < 0 {
+		t.Fatalf("there is no alert %s", alert)
+	}
+	return all[i]
 }
 
 func load(t *testing.T, files ...string) (all []rulefmt.Rule) {

@@ -67,7 +67,7 @@ func tilesAt(t *testing.T, series []string, minute int) map[string]colours {
 		if len(p.Targets) != 1 || !p.Targets[0].Instant || p.Targets[0].Range {
 			t.Errorf("tile %q needs one instant query: a range query keeps the last value of a series that has vanished", p.Title)
 		}
-		result, err := ask(t.Context(), forAllJobs(p.Targets[0].Expr), start().Add(time.Duration(minute)*time.Minute))
+		result, err := ask(t.Context(), forAllDeployments(p.Targets[0].Expr), start().Add(time.Duration(minute)*time.Minute))
 		if err != nil {
 			t.Fatalf("tile %q: %v", p.Title, err)
 		}

@@ -5,7 +5,7 @@ groups:
     rules:
       - alert: InboxDeadLetters
         # Each replica reports the same table.
-        expr: max by (job, consumer) (inbox_dead_letters) > 0
+        expr: max by (cluster, namespace, job, consumer) (inbox_dead_letters) > 0
         # A message that was redelivered twice also has a row while it is being handled.
         for: 5m
         labels:
@@ -15,7 +15,7 @@ groups:
           description: "relay inbox dead lists them with their errors. Fix the cause, then run relay inbox retry."
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#dead-letters
       - alert: InboxExpiredMessages
-        expr: max by (job, consumer) (inbox_expired_spans) > 0
+        expr: max by (cluster, namespace, job, consumer) (inbox_expired_spans) > 0
         labels:
           severity: warning
         annotations:
@@ -24,7 +24,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-expired
       - alert: InboxHeldEvents
         # Held events are acked, so relay's gauges do not show them. Their number is no fault: a busy service may always have some.
-        expr: max by (job, consumer) (inbox_held_overdue_seconds) > 600
+        expr: max by (cluster, namespace, job, consumer) (inbox_held_overdue_seconds) > 600
         for: 1m
         labels:
           severity: warning

@@ -1,19 +1,20 @@
-# Alerts for relay. Give all relays of one slot the same job, and each slot a job of its own: the rules look at a job as a
-# whole, so that a standby may come and go. The numbers are a start: put what you promise your consumers into RelayLag.
+# Alerts for relay. Relays with the same labels cluster, namespace and job are one deployment, which the rules look at as a
+# whole, so that a standby may come and go. So all relays of one slot must agree in those labels, and two slots must differ in
+# one of them. The first two labels may be absent. The numbers are a start: put what you promise your consumers into RelayLag.
 #
 # Every alert names its section of docs/runbook.md, and has a test in rules_test.go.
 groups:
   - name: relay
     rules:
       - alert: RelayNoLeader
-        # A job that had relays within the week and has no ready leader, also when no relay can be scraped any more: the other
-        # alerts then resolve for lack of data. The runbook says how to retire a job.
+        # A deployment that had relays within the week and has no ready leader, also when no relay can be scraped any more: the
+        # other alerts then resolve for lack of data. The runbook says how to retire a deployment.
         # A leader that is not ready counts as none, so that the minute does not begin again when it yields.
         expr: |
           (
-            group by (job) (last_over_time(relay_leader[7d]))
+            group by (cluster, namespace, job) (last_over_time(relay_leader[7d]))
             unless
-            group by (job) (relay_leader == 1 unless relay_ready == 0)
+            group by (cluster, namespace, job) (relay_leader == 1 unless relay_ready == 0)
           )
           or absent(last_over_time(relay_leader[7d]))
         for: 1m
@@ -24,12 +25,12 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#no-leader
 
       - alert: RelayTwoLeaders
-        expr: sum by (job) (relay_leader) > 1
+        expr: sum by (cluster, namespace, job) (relay_leader) > 1
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: '{{ $value }} relays say that they lead ({{ $labels.job }})'
-          description: A slot has one holder. Either this job has relays of several slots, or one of them cannot hear that it was replaced.
+          description: A slot has one holder. Either relays of several slots share their cluster, namespace and job, or one of them cannot hear that it was replaced.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#two-leaders
 
       - alert: RelayStalled
@@ -40,12 +41,12 @@ groups:
           summary: The leader does not deliver ({{ $labels.instance }})
           description: >-
             It holds the slot and is not ready.
-            {{ with printf "topk(1, increase(relay_publish_failures_total{job='%s', instance='%s', code!='duplicate'}[1h]) > 0)" $labels.job $labels.instance | query }}Publishing ended with {{ . | first | label "code" }}. {{ end -}}
+            {{ with printf "topk(1, increase(relay_publish_failures_total{cluster=%q, namespace=%q, job=%q, instance=%q, code!='duplicate'}[1h]) > 0)" $labels.cluster $labels.namespace $labels.job $labels.instance | query }}Publishing ended with {{ . | first | label "code" }}. {{ end -}}
             GET /readyz on it says what it waits for.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#stalled
 
       - alert: RelayHeldBack
-        expr: max by (job, standby_slots) (relay_held_back) == 1
+        expr: max by (cluster, namespace, job, standby_slots) (relay_held_back) == 1
         labels: {severity: warning}
         annotations:
           summary: PostgreSQL holds events back for {{ $labels.standby_slots }} ({{ $labels.job }})
@@ -62,12 +63,12 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#standby-not-ready
 
       - alert: RelayNoStandby
-        # One relay is left of a job that had more for a quarter of an hour within the last week. The overlap of a lone relay's
-        # rollout is shorter than that.
+        # One relay is left of a deployment that had more for a quarter of an hour within the last week. The overlap of a lone
+        # relay's rollout is shorter than that.
         expr: |
-          count by (job) (relay_leader) == 1
+          count by (cluster, namespace, job) (relay_leader) == 1
           and
-          max_over_time(count_over_time((count by (job) (relay_leader) > 1)[20m:5m])[7d:5m]) >= 4
+          max_over_time(count_over_time((count by (cluster, namespace, job) (relay_leader) > 1)[20m:5m])[7d:5m]) >= 4
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -77,7 +78,7 @@ groups:
 
       - alert: RelayReplicaBehind
         # Longer than a rolling restart of three servers, during which one after the other is behind.
-        expr: max by (job) (relay_stream_replicas_behind) > 0
+        expr: max by (cluster, namespace, job) (relay_stream_replicas_behind) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -87,7 +88,7 @@ groups:
 
       - alert: RelayStreamFills
         # Silent for a stream without a limit: then the gauge is NaN.
-        expr: max by (job) (relay_stream_fullness_ratio) >= 0.8
+        expr: max by (cluster, namespace, job) (relay_stream_fullness_ratio) >= 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -97,7 +98,7 @@ groups:
 
       - alert: RelaySecondPrimary
         # Relays check once a minute, and a deposed primary can stay writable for a moment.
-        expr: max by (job) (relay_second_primary) > 0
+        expr: max by (cluster, namespace, job) (relay_second_primary) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -106,7 +107,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#second-primary
 
       - alert: RelayLag
-        expr: max by (job) (relay_lag_seconds) > 60
+        expr: max by (cluster, namespace, job) (relay_lag_seconds) > 60
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -117,7 +118,7 @@ groups:
       - alert: RelayConsumerStuck
         # relay delivers, and is not to blame. The longest standstill of any consumer of the stream.
         # The gauge is one scrape old, so with a scrape every 30 s this fires between 4.5 and 6 minutes after the last ack.
-        expr: max by (job) (relay_consumer_still_seconds) > 180
+        expr: max by (cluster, namespace, job) (relay_consumer_still_seconds) > 180
         # Until its first ack, a new consumer of an old stream counts as stalled since its oldest message.
         for: 1m
         labels: {severity: warning}
@@ -131,9 +132,9 @@ groups:
         # The last value counts for two minutes while no relay knows the wait. Otherwise relays that can list the consumers
         # only now and then would raise neither this alert nor the next.
         expr: |
-          max by (job, consumer) (max_over_time(relay_consumer_wait_seconds[2m])) > 600
+          max by (cluster, namespace, job, consumer) (max_over_time(relay_consumer_wait_seconds[2m])) > 600
           unless
-          max by (job, consumer) (relay_consumer_wait_seconds) <= 600
+          max by (cluster, namespace, job, consumer) (relay_consumer_wait_seconds) <= 600
         # Until a consumer's next ack, its ack floor can be too low, and its wait too long.
         for: 1m
         labels: {severity: warning}
@@ -145,9 +146,9 @@ groups:
       - alert: RelayConsumersUnknown
         # Only NaN differs from itself.
         expr: |
-          group by (job) (
+          group by (cluster, namespace, job) (
             relay_consumer_wait_seconds != relay_consumer_wait_seconds
-            and on (job, instance) relay_leader == 1
+            and on (cluster, namespace, job, instance) relay_leader == 1
           )
         # The loss of one NATS server hides the consumers for up to a minute.
         for: 10m
@@ -159,7 +160,7 @@ groups:
 
       - alert: RelayConsumerExpired
         # JetStream forgets this when the consumer is next served; inbox.rules.yml alerts on the consumer's own record.
-        expr: max by (job) (relay_consumer_expired_messages) > 0
+        expr: max by (cluster, namespace, job) (relay_consumer_expired_messages) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -168,7 +169,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-expired
 
       - alert: RelayInterrupted
-        expr: sum by (job, code) (increase(relay_publish_failures_total{code!="duplicate"}[15m])) > 5
+        expr: sum by (cluster, namespace, job, code) (increase(relay_publish_failures_total{code!="duplicate"}[15m])) > 5
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -177,7 +178,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#interrupted
 
       - alert: RelaySessionsEnd
-        expr: sum by (job) (increase(relay_sessions_total[15m])) > 5
+        expr: sum by (cluster, namespace, job) (increase(relay_sessions_total[15m])) > 5
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -190,9 +191,9 @@ groups:
       - alert: RelaySlotDanger
         # Lost within the hour if its room keeps shrinking, or nine tenths are used.
         expr: |
-          min by (job) (predict_linear(relay_slot_safe_bytes[15m], 3600)) < 0
+          min by (cluster, namespace, job) (predict_linear(relay_slot_safe_bytes[15m], 3600)) < 0
           or
-          min by (job) (relay_slot_safe_bytes / (relay_slot_safe_bytes + relay_slot_retained_bytes)) < 0.1
+          min by (cluster, namespace, job) (relay_slot_safe_bytes / (relay_slot_safe_bytes + relay_slot_retained_bytes)) < 0.1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -202,9 +203,9 @@ groups:
 
       - alert: RelaySlotFills
         expr: |
-          min by (job) (predict_linear(relay_slot_safe_bytes[1h], 6 * 3600)) < 0
+          min by (cluster, namespace, job) (predict_linear(relay_slot_safe_bytes[1h], 6 * 3600)) < 0
           or
-          min by (job) (relay_slot_safe_bytes / (relay_slot_safe_bytes + relay_slot_retained_bytes)) < 0.25
+          min by (cluster, namespace, job) (relay_slot_safe_bytes / (relay_slot_safe_bytes + relay_slot_retained_bytes)) < 0.25
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -214,7 +215,7 @@ groups:
 
       - alert: RelayWALHeld
         # For servers without max_slot_wal_keep_size, where the disk is the limit.
-        expr: max by (job) (relay_slot_retained_bytes) > 20 * 1024 * 1024 * 1024
+        expr: max by (cluster, namespace, job) (relay_slot_retained_bytes) > 20 * 1024 * 1024 * 1024
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -224,7 +225,7 @@ groups:
 
       - alert: RelayCatalogHeld
         # Half of autovacuum_freeze_max_age. A slot that moves is some thousand transactions behind.
-        expr: max by (job) (relay_slot_catalog_age_transactions) > 100e6
+        expr: max by (cluster, namespace, job) (relay_slot_catalog_age_transactions) > 100e6
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -236,8 +237,8 @@ groups:
   - name: relay-retention
     rules:
       - alert: RelayRetention
-        # The newest success of any relay of the job: only the leader deletes.
-        expr: time() - max by (job) (relay_retention_last_success_timestamp_seconds) > 6 * 3600
+        # The newest success of any relay of the deployment: only the leader deletes.
+        expr: time() - max by (cluster, namespace, job) (relay_retention_last_success_timestamp_seconds) > 6 * 3600
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -246,7 +247,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#retention
 
       - alert: RelayPartitionsEnd
-        expr: max by (job) (relay_outbox_partitions_ahead_seconds) < 2 * 86400
+        expr: max by (cluster, namespace, job) (relay_outbox_partitions_ahead_seconds) < 2 * 86400
         for: 15m
         labels: {severity: critical}
         annotations:
@@ -257,7 +258,7 @@ groups:
   - name: relay-promises
     rules:
       - alert: RelayOrderBroken
-        expr: sum by (job) (increase(relay_order_broken_total[1h])) > 0
+        expr: sum by (cluster, namespace, job) (increase(relay_order_broken_total[1h])) > 0
         labels: {severity: critical}
         annotations:
           summary: Events are in the stream out of order ({{ $labels.job }})
@@ -265,7 +266,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#order-broken
 
       - alert: RelayStreamRegressed
-        expr: sum by (job) (increase(relay_stream_regressions_total[1h])) > 0
+        expr: sum by (cluster, namespace, job) (increase(relay_stream_regressions_total[1h])) > 0
         labels: {severity: critical}
         annotations:
           summary: The broker lost events that it had acked ({{ $labels.job }})
@@ -273,7 +274,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#stream-regressed
 
       - alert: RelayForeignWriter
-        expr: sum by (job) (increase(relay_foreign_messages_total[1h])) > 0
+        expr: sum by (cluster, namespace, job) (increase(relay_foreign_messages_total[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: Another program writes into the stream ({{ $labels.job }})
@@ -281,7 +282,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#foreign-writer
 
       - alert: RelayEventDropped
-        expr: sum by (job) (increase(relay_events_dropped_total[1h])) > 0
+        expr: sum by (cluster, namespace, job) (increase(relay_events_dropped_total[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: An event was left out because of --skip-event ({{ $labels.job }})
@@ -289,7 +290,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#poison
 
       - alert: RelayEventsMissing
-        expr: max by (job) (relay_missing_events) > 0
+        expr: max by (cluster, namespace, job) (relay_missing_events) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} events are in the outbox and not in the stream ({{ $labels.job }})"
@@ -297,7 +298,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#events-missing
 
       - alert: RelayAuditStale
-        expr: max by (job) (relay_audit_stale) > 0
+        expr: max by (cluster, namespace, job) (relay_audit_stale) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -306,7 +307,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#events-missing
 
       - alert: RelayEventsUnknown
-        expr: max by (job) (relay_unknown_events) > 0
+        expr: max by (cluster, namespace, job) (relay_unknown_events) > 0
         labels: {severity: warning}
         annotations:
           summary: "There is no evidence that {{ $value }} events were stored ({{ $labels.job }})"
@@ -321,14 +322,14 @@ groups:
           summary: "The slot was lost and recreated, with {{ $labels.order }} order of events ({{ $labels.job }})"
           description: >-
             Since this relay started, repairs have sent
-            {{ with printf "relay_slot_repair_sent_events_total{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ . | first | value }}{{ end }}
+            {{ with printf "relay_slot_repair_sent_events_total{cluster=%q,namespace=%q,job=%q,instance=%q}" $labels.cluster $labels.namespace $labels.job $labels.instance | query }}{{ . | first | value }}{{ end }}
             events, and found
-            {{ with printf "relay_slot_repair_rolled_back_events_total{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ . | first | value }}{{ end }}
+            {{ with printf "relay_slot_repair_rolled_back_events_total{cluster=%q,namespace=%q,job=%q,instance=%q}" $labels.cluster $labels.namespace $labels.job $labels.instance | query }}{{ . | first | value }}{{ end }}
             rolled back by a failover. The log has the ids of the latter.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#the-slot-is-lost
 
       - alert: RelayEventsParked
-        expr: max by (job) (relay_parked_events) > 0
+        expr: max by (cluster, namespace, job) (relay_parked_events) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} events could not be stored and are parked ({{ $labels.job }})"
@@ -342,9 +343,9 @@ groups:
     rules:
       - alert: RelayPoison
         expr: |
-          max by (namespace, pod) (kube_pod_container_status_last_terminated_exitcode{container="relay"}) == 4
-          and on (namespace, pod) increase(kube_pod_container_status_restarts_total{container="relay"}[10m]) > 0
-          and on (namespace, pod) min_over_time(kube_pod_container_status_ready{container="relay"}[2m]) == 0
+          max by (cluster, namespace, pod) (kube_pod_container_status_last_terminated_exitcode{container="relay"}) == 4
+          and on (cluster, namespace, pod) increase(kube_pod_container_status_restarts_total{container="relay"}[10m]) > 0
+          and on (cluster, namespace, pod) min_over_time(kube_pod_container_status_ready{container="relay"}[2m]) == 0
         labels: {severity: critical}
         annotations:
           summary: One event can never be stored ({{ $labels.pod }})
@@ -353,9 +354,9 @@ groups:
 
       - alert: RelayUnfit
         expr: |
-          max by (namespace, pod) (kube_pod_container_status_last_terminated_exitcode{container="relay"}) >= 5 < 7
-          and on (namespace, pod) increase(kube_pod_container_status_restarts_total{container="relay"}[10m]) > 0
-          and on (namespace, pod) min_over_time(kube_pod_container_status_ready{container="relay"}[2m]) == 0
+          max by (cluster, namespace, pod) (kube_pod_container_status_last_terminated_exitcode{container="relay"}) >= 5 < 7
+          and on (cluster, namespace, pod) increase(kube_pod_container_status_restarts_total{container="relay"}[10m]) > 0
+          and on (cluster, namespace, pod) min_over_time(kube_pod_container_status_ready{container="relay"}[2m]) == 0
         # A first deployment exits with 5 until its setup Job has run.
         for: 5m
         labels: {severity: critical}

@@ -4,7 +4,7 @@ groups:
     rules:
       - alert: InboxEffectsLost
         # A watcher that is down, blind or in its first sweep shows no count, so the last one holds for up to a day.
-        expr: last_over_time((max by (job, stream, consumer) (inbox_lost_effects + inbox_unknown_effects))[1d:30s]) > 0
+        expr: last_over_time((max by (cluster, namespace, job, stream, consumer) (inbox_lost_effects + inbox_unknown_effects))[1d:30s]) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -14,8 +14,9 @@ groups:
 
       - alert: InboxEffectsUnchecked
         # The relays list the JetStream consumers, so this also finds a watcher that was never started.
+        # A watcher may run in another cluster or namespace than the relays, so only the consumer's name is matched.
         expr: |
-          group by (job, consumer) (relay_consumer_wait_seconds{consumer!=""})
+          group by (cluster, namespace, job, consumer) (relay_consumer_wait_seconds{consumer!=""})
           unless on (consumer)
           label_replace(max by (durable) (inbox_checked_timestamp_seconds) > time() - 300, "consumer", "$1", "durable", "(.*)")
         for: 5m
@@ -35,7 +36,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#watcher-blind
 
       - alert: InboxConsumerMissing
-        expr: max by (job, stream, consumer) (inbox_missing_consumers) > 0
+        expr: max by (cluster, namespace, job, stream, consumer) (inbox_missing_consumers) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -54,7 +55,7 @@ groups:
 
       - alert: InboxSweepUnfinished
         # The range bridges restarts of the watcher, each of which begins the sweep again.
-        expr: min by (job, stream, consumer) (min_over_time(inbox_unchecked_messages[1h])) > 0
+        expr: min by (cluster, namespace, job, stream, consumer) (min_over_time(inbox_unchecked_messages[1h])) > 0
         for: 2d
         labels: {severity: warning}
         annotations:
