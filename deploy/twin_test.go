@@ -112,11 +112,14 @@ func zeroInHealthyRelay() []string {
 // TestRules demands a case that raises each alert, so a new rule meets the twins as well.
 func TestRulesBesideATwin(t *testing.T) {
 	t.Parallel()
+	rules := map[string]rulefmt.Rule{}
+	for _, rule := range load(t, rulesFile, inboxRulesFile, watchRulesFile) {
+		rules[rule.Alert] = rule
+	}
 	for _, test := range allAlertTests() {
-		rule := ruleOf(t, test.alert)
 		t.Run(test.alert+"/"+test.name, func(t *testing.T) {
 			t.Parallel()
-			checkBesideTwins(t, rule, test.series, test.lastMinute())
+			checkBesideTwins(t, rules[test.alert], test.series, test.lastMinute())
 		})
 	}
 }

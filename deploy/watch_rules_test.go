@@ -55,6 +55,27 @@ func uncheckedAlertTests() []alertTest {
 	}
 }
 
+func downAlertTests() []alertTest {
+	const alert = "InboxWatcherDown"
+	// target returns a watcher's own gauge, and what Prometheus notes about each scrape of that watcher.
+	target := func(pod, gauge, up string) []string {
+		labels := fmt.Sprintf(`{job="watcher", instance=%q} `, pod)
+		return []string{"inbox_watcher_blind" + labels + gauge, "up" + labels + up}
+	}
+	removed := target("a", "0x19 stale", "1x19 stale")
+	crashed := target("a", "0x19 stale _x59 0x40", "1x19 0x59 1x40")
+	running := target("b", "0x120", "1x120")
+	return []alertTest{
+		{alert, "its process ends", crashed, 14, 15, 41},
+		{alert, "its pod is gone, until a new one runs", slices.Concat(removed, target("b", "_x80 0x40", "_x80 1x40")), 14, 15, 40},
+		{alert, "one of two watchers of a job ends", slices.Concat(crashed, running), 14, 15, 41},
+		{alert, "one of two watchers of a job is retired", slices.Concat(removed, running), 30, 0, 0},
+		{alert, "a rollout with a gap of four minutes", slices.Concat(removed, target("b", "_x28 0x92", "_x22 0x5 1x92")), 15, 0, 0},
+		{alert, "a new pod fails, and the old one stays", slices.Concat(target("a", "_", "_x20 0x100"), running), 30, 0, 0},
+		{alert, "a blind watcher runs", target("a", "1x120", "1x120"), 30, 0, 0},
+	}
+}
+
 func watchAlertTests() []alertTest {
 	const (
 		blindInbox  = `inbox_watcher_blind{job="watcher", instance="a"} `
@@ -63,7 +84,7 @@ func watchAlertTests() []alertTest {
 		twoDays     = 48 * 60
 	)
 	unswept := func(pod, values string) string { return watched("unchecked_messages", pod, values) }
-	return slices.Concat(lostAlertTests(), uncheckedAlertTests(), []alertTest{
+	return slices.Concat(lostAlertTests(), uncheckedAlertTests(), downAlertTests(), []alertTest{
 		{"InboxWatcherBlind", "the whole inbox", []string{blindInbox + "0x19 1x39 0x60"}, 14, 15, 30},
 		{"InboxWatcherBlind", "one stream", []string{blindInbox + "0x120", blindStream + "0x19 1x39 0x60"}, 14, 15, 30},
 		{"InboxWatcherBlind", "a failover of four minutes", []string{blindInbox + "0x19 1x7 0x100"}, 15, 0, 0},
@@ -93,6 +114,16 @@ func TestLossOutlastsItsWatcherByADay(t *testing.T) {
 	}
 	if strings.Contains(fired[end-1], "redeliver") {
 		t.Error("it leads straight to redeliver, which would apply rolled-back events")
+	}
+}
+
+func TestDeadWatcherIsReportedForAWeek(t *testing.T) {
+	t.Parallel()
+	const end = 10 + 7*day
+	series := []string{`inbox_watcher_blind{job="watcher", instance="a"} 0x20 stale`}
+	fired := evaluateFrom(t, "InboxWatcherDown", series, end-10, end)
+	if fired[end-1] == "" || fired[end] != "" {
+		t.Errorf("it fires at the minutes %v, want %d as the last", minutes(fired), end-1)
 	}
 }
 

@@ -26,6 +26,29 @@ groups:
           description: Its watcher is down or blind, or finds no record of it. Silence this for a consumer that has no inbox.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#effects-unchecked
 
+      - alert: InboxWatcherDown
+        # InboxEffectsUnchecked misses a dead watcher while the watcher of another deployment checks consumers of the same names.
+        # The first part finds a deployment that had a watcher within the week and has none. The second part finds one dead
+        # watcher among several, as long as it is a target; a pod that a rollout has replaced is no target any more.
+        expr: |
+          group by (cluster, namespace, job) (
+            (
+              last_over_time(inbox_watcher_blind{stream=""}[7d])
+              unless on (cluster, namespace, job) inbox_watcher_blind
+            )
+            or
+            (
+              last_over_time(inbox_watcher_blind{stream=""}[7d])
+              and on (cluster, namespace, job, instance) up == 0
+            )
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A watcher has ended, or cannot be scraped ({{ $labels.job }})
+          description: A lost effect in its inbox would raise no alert. Its log or exit code says why. If it is retired, silence this for a week.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#watcher-down
+
       - alert: InboxWatcherBlind
         expr: inbox_watcher_blind > 0
         for: 5m

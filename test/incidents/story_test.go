@@ -25,6 +25,7 @@ func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
 const (
 	effectsLost      = "InboxEffectsLost"
 	effectsUnchecked = "InboxEffectsUnchecked"
+	watcherDown      = "InboxWatcherDown"
 )
 
 // phase is a part of a story.
