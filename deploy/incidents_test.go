@@ -23,6 +23,9 @@ type phase struct {
 	Scrapes map[string]string
 }
 
+// rolledBack is the only alert of the relays that a story names.
+const rolledBack = "RelayEventsRolledBack"
+
 // A real watcher meets each cause of a lost effect, and the fault of each warning. The shipped rules are evaluated on
 // its scrapes, and must raise just the alerts that the story names.
 func TestIncidents(t *testing.T) {
@@ -41,7 +44,7 @@ func TestIncidents(t *testing.T) {
 			expected = append(expected, p.Alerts...)
 		}
 	}
-	for _, rule := range load(t, watchRulesFile) {
+	for _, rule := range append(load(t, watchRulesFile), ruleOf(t, rolledBack)) {
 		if !slices.Contains(expected, rule.Alert) {
 			t.Errorf("%s meets no real fault", rule.Alert)
 		}
@@ -82,7 +85,7 @@ func judgeStory(t *testing.T, story []phase) {
 	r := stretch(t, story)
 	series := r.series(t)
 	ask := prometheus(t, series)
-	for _, rule := range load(t, watchRulesFile, inboxRulesFile) {
+	for _, rule := range append(load(t, watchRulesFile, inboxRulesFile), ruleOf(t, rolledBack)) {
 		fired := firing(t, rule, ask, 0, r.lastMinute())
 		if len(fired) > 0 {
 			checkBesideTwins(t, rule, series, r.lastMinute())
@@ -146,11 +149,11 @@ func stretch(t *testing.T, story []phase) (r round) {
 }
 
 // values returns the phase's series, with the labels that Prometheus gives a target. Of the relay's many series it takes
-// only those about consumers, because a story can last for days.
+// only those about consumers and rollbacks, because a story can last for days.
 func (p phase) values(t *testing.T) map[string]float64 {
 	t.Helper()
 	values := map[string]float64{}
-	for job, prefix := range map[string]string{"watcher": "", "relay": "relay_consumer_"} {
+	for job, prefix := range map[string]string{"watcher": "", "relay": "relay_consumer_", "leader": "relay_rollback_"} {
 		for _, sample := range sampleLine.FindAllStringSubmatch(p.Scrapes[job], -1) {
 			value, err := strconv.ParseFloat(sample[3], 64)
 			if err != nil {

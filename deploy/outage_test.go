@@ -81,15 +81,16 @@ func TestCriticalAlertsHandOverToNoLeader(t *testing.T) {
 		series []string
 		lasts  int // minutes for which it outlives its series
 	}{
-		"RelayStalled":         {fault("relay_ready", "0x40"), 0},
-		"RelaySecondPrimary":   {fault("relay_second_primary", "1x40"), 0},
-		"RelaySlotDanger":      {fault("relay_slot_safe_bytes", "20000000000-400000000x40"), 14}, // the window of the forecast
-		"RelayPartitionsEnd":   {fault("relay_outbox_partitions_ahead_seconds", "86400x40"), 0},
-		"RelayOrderBroken":     {fault("relay_order_broken_total", "0x39 1"), 59}, // an hour from the event
-		"RelayStreamRegressed": {fault("relay_stream_regressions_total", "0x39 1"), 59},
-		"RelayEventsMissing":   {fault("relay_missing_events", "3x40"), 0},
-		"RelayPoison":          {exit("4"), 0},
-		"RelayUnfit":           {exit("5"), 0},
+		"RelayStalled":          {fault("relay_ready", "0x40"), 0},
+		"RelaySecondPrimary":    {fault("relay_second_primary", "1x40"), 0},
+		"RelaySlotDanger":       {fault("relay_slot_safe_bytes", "20000000000-400000000x40"), 14}, // the window of the forecast
+		"RelayPartitionsEnd":    {fault("relay_outbox_partitions_ahead_seconds", "86400x40"), 0},
+		"RelayOrderBroken":      {fault("relay_order_broken_total", "0x39 1"), 59}, // an hour from the event
+		"RelayStreamRegressed":  {fault("relay_stream_regressions_total", "0x39 1"), 59},
+		"RelayEventsMissing":    {fault("relay_missing_events", "3x40"), 0},
+		"RelayEventsRolledBack": {fault("relay_rollback_timestamp_seconds", fmt.Sprintf("0x39 %d", atMinute(scraped).Unix())), 59},
+		"RelayPoison":           {exit("4"), 0},
+		"RelayUnfit":            {exit("5"), 0},
 	}
 	for _, rule := range load(t, rulesFile, inboxRulesFile) {
 		if rule.Labels["severity"] != "critical" || rule.Alert == "RelayNoLeader" {

@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -43,6 +44,15 @@ const (
 func pod(exitCode, restarts, ready string) []string {
 	const prefix, labels = "kube_pod_container_status_", `{container="relay", pod="p"} `
 	return []string{prefix + "last_terminated_exitcode" + labels + exitCode, prefix + "restarts_total" + labels + restarts, prefix + "ready" + labels + ready}
+}
+
+// rollbackAt returns a relay's time of the last rollback. values has a %d for each of the minutes.
+func rollbackAt(relay, values string, minutes ...int) string {
+	var times []any
+	for _, minute := range minutes {
+		times = append(times, atMinute(minute).Unix())
+	}
+	return "relay_rollback_timestamp_seconds" + relay + " " + fmt.Sprintf(values, times...)
 }
 
 func alertTests() []alertTest {
@@ -132,6 +142,11 @@ func alertTests() []alertTest {
 			`relay_slot_repairs_total{job="relay", instance="a", order="exact"} 0x20 1x100`,
 			fmt.Sprintf("relay_slot_repair_timestamp_seconds%s 0x20 %dx100", one, start().Unix()+600),
 		}, 9, 12, 30},
+		{"RelayEventsRolledBack", "for an hour", []string{rollbackAt(one, "0x20 %dx140", 10), rollbackAt(two, nans)}, 9, 69, 71},
+		{"RelayEventsRolledBack", "no relay shows the time for a while", []string{
+			rollbackAt(one, "0x20 %dx4 stale", 10), rollbackAt(two, strings.Repeat("NaN ", 61)+"%dx100", 10),
+		}, 9, 25, 71},
+		{"RelayEventsRolledBack", "a new leader shows an old rollback", []string{rollbackAt(one, strings.Repeat("NaN ", 21)+"%dx100", -61)}, 5, 0, 0},
 		{"RelayEventsUnknown", "until they are accepted", []string{"relay_unknown_events" + one + " 0x20 5x60 0x60"}, 9, 12, 45},
 		{"RelayAuditStale", "until the next pass", []string{"relay_audit_stale" + one + " 0x20 1x60 0x60"}, 15, 25, 45},
 		{"RelayEventsParked", "until somebody has mended it", []string{"relay_parked_events" + one + " 0x20 1x60 0x60"}, 9, 12, 45},
@@ -201,6 +216,19 @@ func TestStalledSaysWhy(t *testing.T) {
 		if said := evaluate(t, "RelayStalled", append(more, series...), 10)[10]; !strings.Contains(said, want) {
 			t.Errorf("want %q in %q", want, said)
 		}
+	}
+}
+
+// Alertmanager notifies once for a set of labels, so those must change with each rollback, and not with the leader.
+func TestEachRollbackIsOneAlert(t *testing.T) {
+	t.Parallel()
+	series := []string{rollbackAt(one, "0x20 %dx20 stale", 10), rollbackAt(two, strings.Repeat("NaN ", 45)+"%dx34 %dx140", 10, 40)}
+	minutesOf := map[string]int{}
+	for _, n := range notifications(t, ruleOf(t, "RelayEventsRolledBack"), series, 120) {
+		minutesOf[n.labels]++
+	}
+	if got := slices.Sorted(maps.Values(minutesOf)); !slices.Equal(got, []int{29, 60}) {
+		t.Errorf("want one alert until the second rollback, and one for the hour from that: %v", minutesOf)
 	}
 }
 

@@ -96,6 +96,7 @@ func zeroInHealthyRelay() []string {
 		"relay_missing_events",
 		"relay_order_broken_total",
 		"relay_parked_events",
+		"relay_rollback_timestamp_seconds",
 		"relay_second_primary",
 		"relay_slot_catalog_age_transactions",
 		"relay_slot_repair_rolled_back_events_total",

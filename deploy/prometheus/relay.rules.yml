@@ -314,6 +314,22 @@ groups:
           description: Retention keeps their rows. relay verify names them, and says how to send them or abandon them.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#events-missing
 
+      - alert: RelayEventsRolledBack
+        # For an hour from the stored time. The range bridges a restart or a takeover, during which no relay shows that time.
+        # The time is also the label found, so that a second rollback is a new alert, which notifies again.
+        expr: |
+          count_values by (cluster, namespace, job) (
+            "found", max by (cluster, namespace, job) (max_over_time(relay_rollback_timestamp_seconds[1h])) > time() - 3600
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: A failover or a restore has rolled back published events ({{ $labels.job }})
+          description: >-
+            Consumers may have acted on transactions that no longer exist, as found at {{ $labels.found | humanizeTimestamp }}.
+            relay status prints the command that lists the events. Rule out a false report before you undo anything.
+            This alert ends after an hour, whether or not anybody has acted.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#events-rolled-back
+
       # By the timestamp, since a new process can repair before the first scrape of its counters.
       - alert: RelaySlotRepaired
         expr: relay_slot_repairs_total > 0 and ignoring (order) time() - relay_slot_repair_timestamp_seconds < 900
@@ -325,7 +341,7 @@ groups:
             {{ with printf "relay_slot_repair_sent_events_total{cluster=%q,namespace=%q,job=%q,instance=%q}" $labels.cluster $labels.namespace $labels.job $labels.instance | query }}{{ . | first | value }}{{ end }}
             events, and found
             {{ with printf "relay_slot_repair_rolled_back_events_total{cluster=%q,namespace=%q,job=%q,instance=%q}" $labels.cluster $labels.namespace $labels.job $labels.instance | query }}{{ . | first | value }}{{ end }}
-            rolled back by a failover. The log has the ids of the latter.
+            rolled back by a failover. The latter also raise RelayEventsRolledBack.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#the-slot-is-lost
 
       - alert: RelayEventsParked

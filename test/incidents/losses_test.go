@@ -180,7 +180,7 @@ func TestEventsAreRolledBack(t *testing.T) {
 	s.relay.Stop()
 	s.must(pg.Restore(t.Context()))
 	s.must(pg.Promote(t.Context()))
-	s.startRelay()
+	s.startRelay("--audit-every=100ms")
 	s.awaitCount(6, 0)
 	s.lasts(3, "six events are rolled back", effectsLost)
 
@@ -189,4 +189,7 @@ func TestEventsAreRolledBack(t *testing.T) {
 		t.Errorf("%d rolled-back events wait for an effect", retries)
 	}
 	s.expectHealth()
+
+	s.awaitRollback()
+	s.lasts(1, "the relay has found the rollback, too", "RelayEventsRolledBack")
 }

@@ -35,6 +35,7 @@ type shop struct {
 	handlerSQL             string // a further statement of the services that start from now on
 
 	relayScrape, watcherScrape string
+	rollbackScrape             string // see awaitRollback
 	scrapedAt                  time.Time
 	story                      []phase
 }
@@ -93,7 +94,9 @@ func (s *shop) freeAddr() string {
 	return addr
 }
 
-func (s *shop) startRelay() { s.relay = s.StartCommand("run", "--listen", s.relayAddr) }
+func (s *shop) startRelay(flags ...string) {
+	s.relay = s.StartCommand(append([]string{"run", "--listen", s.relayAddr}, flags...)...)
+}
 
 func (s *shop) startService(databaseURL string) {
 	further := s.handlerSQL

@@ -42,7 +42,8 @@ type phase struct {
 func (s *shop) lasts(minutes int, name string, alerts ...string) {
 	s.story = append(s.story, phase{
 		Name: name, Minutes: minutes, Alerts: alerts,
-		At: s.scrapedAt, Scrapes: map[string]string{"relay": s.relayScrape, "watcher": s.watcherScrape},
+		At:      s.scrapedAt,
+		Scrapes: map[string]string{"relay": s.relayScrape, "leader": s.rollbackScrape, "watcher": s.watcherScrape},
 	})
 }
 
@@ -98,6 +99,16 @@ func (s *shop) awaitScrape(addr, what string, condition func(body string) bool) 
 		return true, nil
 	})
 	return body
+}
+
+// awaitRollback waits until the relay exports the time of a rollback. Only a story that asks for it has that series,
+// because the audit finds a rollback at a time of its own.
+func (s *shop) awaitRollback() {
+	s.t.Helper()
+	s.rollbackScrape = s.awaitScrape(s.relayAddr, "the relay has found the rollback", func(body string) bool {
+		return rig.Metrics(body)["relay_rollback_timestamp_seconds"] > 0
+	})
+	s.scrapedAt = time.Now()
 }
 
 // awaitListed waits until the relay lists the service's JetStream consumer, or no longer does.
