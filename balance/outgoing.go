@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"hash/maphash"
+	"slices"
 	"strconv"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -23,6 +25,8 @@ type outgoing struct {
 	counts [verdict.Kinds]uint64
 	late   int
 	bytes  uint64
+
+	beyondMaxAge int // see Plan.BeyondMaxAge
 
 	undated   int  // events with neither a commit time nor a creation time
 	estimated bool // late counts an event by its creation time
@@ -224,8 +228,9 @@ func (ch *chooser) add(a reconcile.Verdict, order rowset.Order, ev *outbox.Event
 	ch.numbered.Add(e)
 }
 
-// count adds an event to the figures of the plan: its kind and size, whether it is late, and whether it lacks a commit
-// time of its own. An event is late if it is older than the stream's newest one, behind which it will be stored.
+// count adds an event to the figures of the plan: its kind and size, whether it is late, whether it lacks a commit
+// time of its own, and whether consumers may have forgotten it. An event is late if it is older than the stream's
+// newest one, behind which it will be stored.
 func (ch *chooser) count(a reconcile.Verdict, order rowset.Order, ev *outbox.Event) {
 	s := ch.chosen
 	s.counts[a.Kind]++
@@ -241,6 +246,20 @@ func (ch *chooser) count(a reconcile.Verdict, order rowset.Order, ev *outbox.Eve
 	if order.Committed == 0 || ch.from.writers[a.Xmin] == rewritten {
 		s.untimed++
 	}
+	resent := a.Kind == verdict.Removed || a.Kind == verdict.Unknown
+	if resent && beyondMaxAge(ch.from.Observed.MaxAge, ch.from.Rows.Now, a.Committed(), a.Created, order.Committed) {
+		s.beyondMaxAge++
+	}
+}
+
+// beyondMaxAge reports whether an event may be older than the stream's max_age. times are in Unix microseconds, and 0
+// if not known. The earliest counts, because a repair renews the receipt's time, and a rewrite the row's commit time.
+func beyondMaxAge(maxAge time.Duration, now time.Time, times ...int64) bool {
+	if maxAge == 0 {
+		return false
+	}
+	known := slices.DeleteFunc(times, func(at int64) bool { return at == 0 })
+	return len(known) == 0 || slices.Min(known) < now.Add(-maxAge).UnixMicro()
 }
 
 // rankByNumbers adds the events that have a number in their aggregate to the chosen ones. An UPDATE hides when a row
@@ -277,6 +296,8 @@ func (c *comparison) plan(s *outgoing) Plan {
 		Sequenced: s.unnumbered == 0,
 		Estimated: s.estimated,
 		Undated:   s.undated,
+
+		BeyondMaxAge: s.beyondMaxAge,
 	}
 	if o.Messages < o.LastSeq { // the stream has removed messages
 		p.Window = o.DuplicateWindow

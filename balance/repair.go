@@ -64,6 +64,9 @@ type Plan struct {
 	Removed int  // of the events to send, those that the stream has had before
 	Unknown int  // and those that it may have had
 	Evicts  bool // the stream may discard older messages to make room
+	// BeyondMaxAge counts those of Removed and Unknown that are older than the stream's max_age, or have no time. A
+	// consumer may have pruned their ids, and then applies them a second time.
+	BeyondMaxAge int
 
 	// Earlier counts those of the events to send whose rows predate the slot. They go first, in the order of a polling
 	// job: by created_at, then by a serial id, and then by their commits.

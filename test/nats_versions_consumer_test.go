@@ -108,11 +108,7 @@ func (s *scene) deliverAndHandle(n int) {
 	s.deliver(n)
 	s.stop()
 	defer s.serve()()
-	last := s.lastSequence()
-	sandbox.WaitFor(s.t, harness.Limit, "the service acks the last event", func() (bool, error) {
-		consumer, err := s.JS.Consumer(s.t.Context(), s.StreamName, "shipping")
-		return err == nil && consumer.CachedInfo().AckFloor.Stream == last, err
-	})
+	s.awaitAcks()
 }
 
 func (s *scene) whileStopped(broker *sandbox.NATSProcess, do func()) {

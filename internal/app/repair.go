@@ -61,18 +61,19 @@ type repair struct {
 
 // repaired is the answer of repair. Its keys are stable.
 type repaired struct {
-	DryRun      bool           `json:"dry_run"`
-	Sent        int            `json:"sent"`                // events sent, or to be sent in a dry run
-	Late        int            `json:"late"`                // of them, those that arrive after newer events
-	Undated     int            `json:"undated"`             // and those that may: they have neither a commit time nor a created_at
-	SlotCreated bool           `json:"slot_created"`        // the slot was created, or would be in a dry run
-	AdvanceSQL  *string        `json:"advance_sql"`         // keeps the sequence of the ids from issuing those of rolled-back events again
-	RenumberSQL *string        `json:"renumber_sql"`        // of a dry run: follows it before the repair, and gives new ids to the rows that have got one of those
-	Repeated    uint64         `json:"possible_duplicates"` // of the events sent, at most so many had been stored before
-	Vanished    uint64         `json:"vanished"`            // planned events whose rows left the table before they could be sent
-	VanishedIDs []string       `json:"vanished_ids"`        // up to 100 of their ids, if those are UUIDs
-	OrderLost   bool           `json:"order_lost"`          // the plan has announced the order of the commits, and the repair could not keep to it
-	Balance     map[string]any `json:"balance"`             // after the repair, as verify --json has it
+	DryRun       bool           `json:"dry_run"`
+	Sent         int            `json:"sent"`                // events sent, or to be sent in a dry run
+	Late         int            `json:"late"`                // of them, those that arrive after newer events
+	Undated      int            `json:"undated"`             // and those that may: they have neither a commit time nor a created_at
+	BeyondMaxAge int            `json:"beyond_max_age"`      // and those that were or may have been stored before, and are older than the stream's max_age
+	SlotCreated  bool           `json:"slot_created"`        // the slot was created, or would be in a dry run
+	AdvanceSQL   *string        `json:"advance_sql"`         // keeps the sequence of the ids from issuing those of rolled-back events again
+	RenumberSQL  *string        `json:"renumber_sql"`        // of a dry run: follows it before the repair, and gives new ids to the rows that have got one of those
+	Repeated     uint64         `json:"possible_duplicates"` // of the events sent, at most so many had been stored before
+	Vanished     uint64         `json:"vanished"`            // planned events whose rows left the table before they could be sent
+	VanishedIDs  []string       `json:"vanished_ids"`        // up to 100 of their ids, if those are UUIDs
+	OrderLost    bool           `json:"order_lost"`          // the plan has announced the order of the commits, and the repair could not keep to it
+	Balance      map[string]any `json:"balance"`             // after the repair, as verify --json has it
 }
 
 // run carries out the repair, and prints the result. After a repair that leaves a fault, the error has the exit code of
@@ -126,8 +127,8 @@ func (r *repair) printResult(report *balance.Report, done bool) error {
 	if r.c.json {
 		return human.PrintJSON(r.stdout, repaired{
 			DryRun: r.DryRun, Sent: r.sent(report), Late: r.plan.Late, Undated: r.plan.Undated,
-			SlotCreated: r.plan.Slot,
-			AdvanceSQL:  human.OrNil(r.plan.AdvanceSQL), RenumberSQL: human.OrNil(r.plan.RenumberSQL),
+			BeyondMaxAge: r.plan.BeyondMaxAge, SlotCreated: r.plan.Slot,
+			AdvanceSQL: human.OrNil(r.plan.AdvanceSQL), RenumberSQL: human.OrNil(r.plan.RenumberSQL),
 			Repeated: report.Repeated, Vanished: report.Vanished,
 			VanishedIDs: append([]string{}, report.VanishedIDs...),
 			OrderLost:   report.OrderLost, Balance: balanceOf(report),
@@ -228,6 +229,10 @@ func planText(style human.OutputStyle, c common, p balance.Plan) string {
 	}
 	if p.Unknown > 0 {
 		line("include %s that consumers may have had already", human.Plural(p.Unknown, "unknown event", "unknown events"))
+	}
+	if p.BeyondMaxAge > 0 {
+		line("resend %s older than the stream's max_age: a consumer that has pruned such an id applies the event twice, "+
+			"and no check notices; to leave those events out, use --only", human.Plural(p.BeyondMaxAge, "event that is", "events that are"))
 	}
 	if p.Evicts {
 		line("perhaps push older messages out of the stream: it discards them at its limits")
