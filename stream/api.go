@@ -106,7 +106,7 @@ func apiRequest(ctx context.Context, nc *nats.Conn, domain, subject string, requ
 	}
 	var answer *nats.Msg
 	var err error
-	if strings.HasPrefix(subject, "STREAM.MSG.GET.") { // many run at once
+	if q, ofMessage := request.(query); ofMessage && !q.once { // many run at once
 		answer, err = askShared(ctx, nc, prefix+subject, body)
 	} else {
 		answer, err = ask(ctx, nc, prefix+subject, body, onlyReads(subject))

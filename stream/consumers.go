@@ -3,7 +3,6 @@ package stream
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -104,7 +103,27 @@ func (p consumerPage) unavailable() (all []Consumer) {
 
 // Consumers returns the durable consumers of the stream, first the unavailable ones, then the one that stands still for
 // longest. Ephemeral consumers are left out, since they end by themselves.
+//
+// The server may have to search the stream for each consumer that is behind. [Searches] and [Reader.ListConsumers]
+// avoid that.
 func (r *Reader) Consumers(ctx context.Context) (all []Consumer, err error) {
+	return new(Searches).Consumers(ctx, r)
+}
+
+// byUrgency orders the unavailable consumers first, and the others by how long they have stood still, longest first.
+func byUrgency(a, b Consumer) int {
+	switch {
+	case a.Unavailable == b.Unavailable:
+		return cmp.Compare(b.Still(), a.Still())
+	case a.Unavailable:
+		return -1
+	}
+	return 1
+}
+
+// ListConsumers is [Reader.Consumers] in no particular order, and without each consumer's oldest message, so Since,
+// Still and Oldest are zero. The server reads no message for it.
+func (r *Reader) ListConsumers(ctx context.Context) (all []Consumer, err error) {
 	all, err = r.listConsumers(ctx)
 	if err != nil || !slices.ContainsFunc(all, Consumer.mayBeBetweenRequests) {
 		return all, err
@@ -125,10 +144,8 @@ func (r *Reader) Consumers(ctx context.Context) (all []Consumer, err error) {
 	return again, err
 }
 
-// listConsumers asks once for the stream's durable consumers, and returns first the unavailable ones, then the others
-// by how long they have stood still, longest first. It reads all pages of the list.
+// listConsumers asks once for the stream's durable consumers. It reads all pages of the list.
 func (r *Reader) listConsumers(ctx context.Context) (all []Consumer, err error) {
-	var unavailable []Consumer
 	for offset := 0; ; {
 		var page consumerPage
 		request := struct {
@@ -137,41 +154,20 @@ func (r *Reader) listConsumers(ctx context.Context) (all []Consumer, err error) 
 		if err := apiRequest(ctx, r.Conn, r.Domain, "CONSUMER.LIST."+r.Stream.Name, request, &page); err != nil {
 			return nil, explain(fmt.Errorf("ask for the consumers of stream %q: %w", r.Stream.Name, err))
 		}
-		unavailable = append(unavailable, page.unavailable()...)
+		all = append(all, page.unavailable()...)
 		for _, info := range page.Consumers {
 			if info.Config.Durable == "" || info.Name == "" { // ephemeral, or unavailable and listed above
 				continue
 			}
-			c, err := r.examine(ctx, info)
-			if err != nil {
-				return nil, err
-			}
+			c := info.consumer()
+			c.Expired = c.expiredBefore(r.Stream)
 			all = append(all, c)
 		}
 		offset += page.Limit
 		if page.Limit <= 0 || offset >= page.Total {
-			slices.SortStableFunc(all, func(a, b Consumer) int { return cmp.Compare(b.Still(), a.Still()) })
-			return append(unavailable, all...), nil
+			return all, nil
 		}
 	}
-}
-
-// examine converts the server's info about a consumer, and adds what the stream tells: the messages that have expired
-// before their delivery, and if the consumer is behind, its oldest message without an ack.
-func (r *Reader) examine(ctx context.Context, info consumerInfo) (Consumer, error) {
-	c := info.consumer()
-	c.Expired = c.expiredBefore(r.Stream)
-	if c.Behind == 0 {
-		return c, nil
-	}
-	oldest, err := r.oldest(ctx, info)
-	if err != nil {
-		return Consumer{}, err
-	}
-	c.Since = oldest.StoredAt
-	c.oldestEvent = oldest.EventID
-	c.oldestAggregate = oldest.AggregateID
-	return c, nil
 }
 
 // consumer converts the server's info. Behind counts both the undelivered messages and those that wait for an ack.
@@ -184,30 +180,6 @@ func (i consumerInfo) consumer() Consumer {
 		c.LastAck = i.Delivered.Last
 	}
 	return c
-}
-
-// oldest returns the oldest message that a consumer has not acked: the first after its ack floor that matches any of
-// its filters. It returns the zero Message if there is none.
-func (r *Reader) oldest(ctx context.Context, i consumerInfo) (oldest Message, err error) {
-	filters := append(i.Config.FilterSubjects, i.Config.FilterSubject) //nolint:gocritic // the answer is not used again
-	filters = slices.DeleteFunc(filters, func(s string) bool { return s == "" })
-	if len(filters) == 0 {
-		filters = []string{">"}
-	}
-	for _, subjects := range filters {
-		one := Reader{Conn: r.Conn, Domain: r.Domain, Stream: r.Stream, Subjects: subjects}
-		m, err := one.Next(ctx, i.AckFloor.Sequence+1)
-		if errors.Is(err, ErrNoMessage) {
-			continue
-		}
-		if err != nil {
-			return oldest, err
-		}
-		if oldest.Sequence == 0 || m.Sequence < oldest.Sequence {
-			oldest = m
-		}
-	}
-	return oldest, nil
 }
 
 // Still returns for how long a consumer has acked nothing while messages wait for it, 0 if none waits.

@@ -89,6 +89,8 @@ type query struct {
 	Seq  uint64 `json:"seq,omitempty"`
 	Next string `json:"next_by_subj,omitempty"`
 	Last string `json:"last_by_subj,omitempty"`
+
+	once bool // the answer can take long, and a repeated request would make the server do the work again
 }
 
 // At returns the message at a sequence, whatever its subject.

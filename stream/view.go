@@ -19,8 +19,9 @@ type View struct {
 
 // Viewer looks at a stream again and again, over one connection.
 type Viewer struct {
-	reader Reader
-	view   View // of the last look
+	reader   Reader
+	view     View // of the last look
+	searches *Searches
 
 	refusedAt time.Time // when the server last refused the list of consumers
 
@@ -29,8 +30,11 @@ type Viewer struct {
 
 // NewViewer returns a viewer. It owns the connection.
 func NewViewer(nc *nats.Conn, domain, name string) *Viewer {
-	return &Viewer{reader: Reader{Conn: nc, Domain: domain, Stream: State{Name: name}, Subjects: ">"}}
+	return &Viewer{reader: Reader{Conn: nc, Domain: domain, Stream: State{Name: name}, Subjects: ">"}, searches: &Searches{}}
 }
+
+// Remember makes the viewer keep its searches in s, so that a viewer on a later connection can continue them.
+func (v *Viewer) Remember(s *Searches) { v.searches = s }
 
 // Expect makes each look find the consumers that a slot's subject template has cut off; see [Reader.FindCutOff].
 func (v *Viewer) Expect(slot, template string) {
@@ -75,7 +79,7 @@ func (v *Viewer) readConsumers(ctx context.Context) {
 	if time.Since(v.refusedAt) < refusalLasts {
 		return
 	}
-	v.view.Consumers, v.view.Unknown = v.reader.Consumers(ctx)
+	v.view.Consumers, v.view.Unknown = v.searches.Consumers(ctx, &v.reader)
 	if errors.Is(v.view.Unknown, ErrNoPermission) {
 		v.refusedAt = time.Now()
 	}
