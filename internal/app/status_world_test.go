@@ -96,6 +96,7 @@ func (w *world) start(args ...string) *background {
 	w.t.Helper()
 	patient := sandbox.PatientLimits()
 	patient.WatchPause = 50 * time.Millisecond
+	patient.StreamBackoff = 50 * time.Millisecond
 	ctx, cancel := context.WithCancelCause(limits.With(w.t.Context(), patient))
 	b := &background{out: &syncBuffer{}, log: &syncBuffer{}}
 	ended := make(chan int, 1)

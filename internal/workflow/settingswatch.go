@@ -29,6 +29,8 @@ type settingsWatch struct {
 	Pipeline
 	status func() pump.Status
 
+	searches stream.Searches // outlasts a connection; the monitor has only one viewer at a time
+
 	mu sync.Mutex
 	// observe sets these three each time that it compares the stream's settings with the accepted ones.
 	seen       setup.StreamSettings
@@ -52,6 +54,7 @@ func (w *settingsWatch) open(ctx context.Context) (monitor.Viewer, error) {
 		return nil, err
 	}
 	viewer.Expect(w.Slot.Slot, w.Subject.String())
+	viewer.Remember(&w.searches)
 	return watchedViewer{viewer, w}, nil
 }
 

@@ -14,7 +14,7 @@ import (
 // before any message is judged. It also finds the consumers without records (Others), the services without a consumer
 // (Gone), and each balance's missing partitions and expired messages. Without any balance it returns an error.
 func consumersOf(ctx context.Context, reader *stream.Reader, db *Database, o Options) (*Report, error) {
-	all, err := reader.Consumers(ctx)
+	all, err := reader.ListConsumers(ctx)
 	if err != nil {
 		return nil, err
 	}

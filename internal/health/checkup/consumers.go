@@ -58,7 +58,7 @@ func (s *inspection) checkConsumersKnown(ctx context.Context, n NATS) (l finding
 	ctx, cancel := s.forNATS(ctx)
 	defer cancel()
 	reader := &stream.Reader{Conn: s.nc, Domain: n.Domain, Stream: *n.Stream}
-	all, err := reader.Consumers(ctx)
+	all, err := reader.ListConsumers(ctx)
 	if err != nil {
 		return finding.List{unlistedConsumers(finding.Warn, err)}
 	}

@@ -1,6 +1,7 @@
 package checkup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -32,6 +33,8 @@ type StatusQuery struct {
 	Relay  Relay
 	Leader setup.Leader                      // as stored
 	rates  func(slot.State) monitor.WALRates // from earlier looks; nil if status looks only once
+
+	searches *stream.Searches // of earlier looks; nil if status looks only once
 }
 
 // watching reports whether the query belongs to status --watch, which looks again and again.
@@ -68,7 +71,7 @@ func (q StatusQuery) Look(ctx context.Context) (*StatusReport, *slot.State, erro
 	if slotIsElsewhere(a.state) { // as when the operator of a second service omits --slot
 		return q.judgeElsewhere(a, a.askOwnSlots(ctx)), a.state, nil
 	}
-	a.askConsumers(ctx)
+	a.askConsumers(ctx, cmp.Or(q.searches, &stream.Searches{}))
 	if a.stateErr == nil {
 		a.stateErr = a.askUntimed(ctx, func(ctx context.Context, conn *pgx.Conn) error { return q.askDelivery(ctx, conn, a) })
 	}
@@ -86,7 +89,7 @@ func (q StatusQuery) Look(ctx context.Context) (*StatusReport, *slot.State, erro
 // askConsumers sets a.view to the stream with its consumers, and marks those whose filters were made for another
 // subject template than relay's. If the consumers cannot be listed, the view's Unknown has the error. Without a stream,
 // a.view stays nil.
-func (a *answers) askConsumers(ctx context.Context) {
+func (a *answers) askConsumers(ctx context.Context, searches *stream.Searches) {
 	if a.stream == nil {
 		return
 	}
@@ -94,7 +97,7 @@ func (a *answers) askConsumers(ctx context.Context) {
 	defer cancel()
 	a.view = &stream.View{State: *a.stream}
 	reader := &stream.Reader{Conn: a.nc, Domain: a.NATS.JSDomain, Stream: *a.stream}
-	a.view.Consumers, a.view.Unknown = reader.Consumers(ctx)
+	a.view.Consumers, a.view.Unknown = searches.Consumers(ctx, reader)
 	reader.FindCutOff(ctx, a.view.Consumers, a.Slot.Slot, a.Subject.String())
 }
 

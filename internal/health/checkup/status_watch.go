@@ -16,6 +16,7 @@ import (
 	"github.com/relay/relay/internal/health/monitor"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
 )
 
 // MinWatchInterval is the shortest interval of status --watch.
@@ -45,6 +46,7 @@ const maxLooks = 300
 func (q StatusQuery) Watch(ctx context.Context, out io.Writer, env map[string]string, every time.Duration) error {
 	w := &statusWatch{q: q, out: out, every: every}
 	w.q.rates = w.rates // each status takes its rates of WAL from the earlier ones
+	w.q.searches = &stream.Searches{}
 	file, is := out.(*os.File)
 	if !is || q.JSON || !term.IsTerminal(int(file.Fd())) {
 		return w.run(ctx, w.writeLine)
