@@ -75,6 +75,9 @@ type Reader struct {
 	// Small promises that [State.Small] holds for every message that is read. Across a leaf node that saves a consumer
 	// for each.
 	Small bool
+	// OnRefusal is called if the server refuses Scan a temporary consumer. Scan then continues with a request for each
+	// message, which is far slower. It may be nil.
+	OnRefusal func(error)
 }
 
 // ErrNoMessage is the error of a request for a message that does not exist.
@@ -214,10 +217,12 @@ func (c *scanCursor) take(m Message) (more bool) {
 func (r *Reader) scanByConsumers(ctx context.Context, c *scanCursor, to uint64) error {
 	for piece := uint64(firstPiece); ; piece *= 4 {
 		began := c.next
+		before := r.Conn.LastError()
 		err := r.consume(ctx, c.next, to, c.take)
 		if err == nil || c.stopped || ctx.Err() != nil {
 			return err
 		}
+		r.reportRefusal(err, before)
 		if c.next-began > piece { // this consumer has worked for a while, so its stall begins a new series
 			piece = firstPiece
 		}

@@ -4,10 +4,13 @@ import (
 	"encoding/json"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/consumer/effects"
@@ -118,4 +121,52 @@ func TestWatcherRefusesADatabaseWithoutAnInbox(t *testing.T) {
 			t.Errorf("%+v", got)
 		}
 	}
+}
+
+// The service is not of package inbox, so nothing registers its streams. NATS allows a comma in a stream's name.
+func TestWatcherTakesSeveralStreams(t *testing.T) {
+	t.Parallel()
+	b := newBilling(newWorld(t), sandbox.Database(t), inbox.ConsumerConfig("billing"))
+	second := b.stream + ",PAY"
+	_, err := b.js().CreateStream(t.Context(), jetstream.StreamConfig{Name: second})
+	b.check(err)
+	b.env = append(b.without("RELAY_STREAM"), "RELAY_STREAM="+second)
+	for flags, want := range map[string][]string{
+		"":                     {second},
+		"--stream " + b.stream: {b.stream},
+		"--stream " + second + " --stream " + b.stream + " --stream " + second: {b.stream, second},
+	} {
+		watcher := b.startWatcher(append(strings.Fields(flags), "--listen=127.0.0.1:0")...)
+		watcher.awaitSeries(`inbox_watcher_blind\{stream=".+"\} 0`)
+		var watched []string
+		for _, series := range regexp.MustCompile(`inbox_watcher_blind\{stream="(.+)"\}`).FindAllStringSubmatch(watcher.metrics(), -1) {
+			watched = append(watched, series[1])
+		}
+		slices.Sort(watched)
+		if !slices.Equal(watched, want) {
+			t.Errorf("%q: it watches %q, want %q", flags, watched, want)
+		}
+		watcher.stop()
+	}
+}
+
+func TestWatcherChecksEachStreamsName(t *testing.T) {
+	t.Parallel()
+	got := relay(t, nil, "inbox watch --stream a.b --stream PAY")
+	shows(t, got, "--stream", "a.b", "want a name without")
+	if got.code != exitUsage {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestWatcherWarnsOfThePasswordCommand(t *testing.T) {
+	t.Parallel()
+	for source, got := range map[string]result{
+		"--database-password-command":     relay(t, nil, "inbox watch --database-password-command hunter2"),
+		"RELAY_DATABASE_PASSWORD_COMMAND": relay(t, []string{"RELAY_DATABASE_PASSWORD_COMMAND=hunter2"}, "inbox watch"),
+	} {
+		shows(t, got, "setting_ambiguous", source, "passfile")
+		omits(t, got, "hunter2")
+	}
+	omits(t, relay(t, nil, "inbox watch"), "setting_ambiguous")
 }

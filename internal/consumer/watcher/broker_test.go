@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/stream"
@@ -64,4 +65,35 @@ func TestUserOfTheManual(t *testing.T) {
 	s.expectBlind("Authorization Violation")
 	setPassword("right")
 	s.expectLost(10)
+}
+
+func TestRefusedConsumerIsLogged(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		denied       string
+		maxConsumers int
+		reason       string
+	}{
+		"by the stream's limit":  {denied: "nothing", maxConsumers: 1, reason: "maximum consumers limit reached"},
+		"its creation":           {denied: "$JS.API.CONSUMER.CREATE.>", reason: "Permissions Violation.*CONSUMER.CREATE"},
+		"a request for messages": {denied: "$JS.API.CONSUMER.MSG.NEXT.>", reason: "Permissions Violation.*CONSUMER.MSG.NEXT"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			permissions := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{test.denied}}}
+			address := sandbox.NATSServer(t, &server.Options{JetStream: true, Users: []*server.User{
+				{Username: "admin", Password: "a"}, {Username: "watcher", Password: "w", Permissions: permissions},
+			}}).Addr().String()
+			s := newSceneOn(t, sandbox.Database(t), "nats://admin:a@"+address, "OUTBOX")
+			_, err := s.js.UpdateStream(t.Context(), jetstream.StreamConfig{
+				Name: "OUTBOX", Subjects: []string{"OUTBOX.>"}, MaxConsumers: test.maxConsumers,
+			})
+			s.check(err)
+			s.nats.URL = "nats://watcher:w@" + address
+			s.restart()
+			s.lose(s.handle(30)[29:])
+			s.expectLost(1)
+			s.expectLog(`temporary consumer.*code=sweep_stalled reason=.*` + test.reason)
+		})
+	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/stream"
 )
 
 var (
@@ -66,4 +67,13 @@ func missingStreamError(name string, err error) error {
 		Code: finding.WatcherBlind, Err: err, Text: fmt.Sprintf("stream %q does not exist", name),
 		Fix: "check --nats-url and --stream; if the stream is retired, delete its rows from inbox_consumers",
 	}
+}
+
+// refusalError adds the fix to NATS's refusal of a temporary consumer.
+func refusalError(err error) error {
+	fix := "allow one more consumer: raise max_consumers of the stream or of the account, or delete a consumer that nobody needs"
+	if errors.Is(err, stream.ErrNoPermission) {
+		fix = "give the NATS user all the watcher's permissions, which docs/watching.md lists"
+	}
+	return &finding.Error{Code: finding.SweepStalled, Err: err, Fix: fix}
 }

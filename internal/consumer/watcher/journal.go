@@ -56,6 +56,10 @@ func (j *journal) writeStream(s streamReport) {
 	if s.sweepErr != nil && j.due("stalled", s.name) {
 		log.Warn("the sweep was interrupted", failure(finding.SweepStalled, s.sweepErr)...)
 	}
+	if s.refusal != nil && j.due("refused", s.name) {
+		log.Warn("NATS refuses a temporary consumer, so the watcher reads message by message",
+			failure(finding.SweepStalled, refusalError(s.refusal))...)
+	}
 	if len(s.services)+len(s.gone) == 0 && j.due("unused", s.name) {
 		log.Info("nothing to check yet: no consumer of the stream has records in this database")
 	}

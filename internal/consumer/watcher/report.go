@@ -23,6 +23,7 @@ type streamReport struct {
 	checked   time.Time     // the beginning of the last round that has compared all due blocks; zero before one has
 	sweepIdle time.Duration // for how long the sweep has made no progress; 0 without a sweep
 	sweepErr  error         // why the sweep has stopped in this round
+	refusal   error         // of a temporary consumer by NATS, in this round
 }
 
 // serviceReport is what is known of one service on one stream.

@@ -207,7 +207,7 @@ func (s *scene) restart() {
 	}
 	w := New(Config{
 		Inbox: servers.Config{DatabaseURL: s.inboxURL, BeforeConnect: keepSearchPath},
-		NATS:  s.nats, Stream: s.stream, Log: slog.New(slog.NewTextHandler(&s.log, nil)),
+		NATS:  s.nats, DefaultStream: s.stream, Log: slog.New(slog.NewTextHandler(&s.log, nil)),
 	})
 	s.t.Cleanup(func() { w.close(s.t.Context()) })
 	s.watcher = w

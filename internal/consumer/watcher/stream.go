@@ -45,6 +45,8 @@ func (s *streamWatch) round(ctx context.Context, streams int) streamReport {
 		return streamReport{name: s.name, blind: err}
 	}
 	s.begin(l)
+	var refusal error
+	l.reader.OnRefusal = func(err error) { refusal = err }
 
 	due, err := s.serve(ctx, l, schedule.Due, shareOf(dueMessages, dueTime, streams))
 	if err != nil {
@@ -59,6 +61,7 @@ func (s *streamWatch) round(ctx context.Context, streams int) streamReport {
 	sweep, sweepErr := s.serve(ctx, l, schedule.Stale, sweepBudget)
 	result := s.report(l)
 	result.sweepErr = sweepErr
+	result.refusal = refusal
 	if sweep.complete || sweep.blocks > 0 {
 		s.sweepMoved = time.Now()
 	} else {

@@ -250,12 +250,10 @@ func TestStreamThatCannotBeCheckedHidesNoOther(t *testing.T) {
 
 func TestStreamsToWatch(t *testing.T) {
 	t.Parallel()
-	for _, test := range []struct {
-		registered string
-		given      bool
-		want       string
-	}{{"", false, "S"}, {"A B", false, "A B"}, {"A", true, "A S"}, {"A S", true, "A S"}} {
-		got := Config{Stream: "S", StreamGiven: test.given}.streamsToWatch(strings.Fields(test.registered))
+	for _, test := range []struct{ registered, given, want string }{
+		{"", "", "S"}, {"A B", "", "A B"}, {"A", "S", "A S"}, {"A S", "S", "A S"}, {"", "B C B", "B C"},
+	} {
+		got := Config{DefaultStream: "S", Streams: strings.Fields(test.given)}.streamsToWatch(strings.Fields(test.registered))
 		if strings.Join(got, " ") != test.want {
 			t.Errorf("%+v: %v", test, got)
 		}

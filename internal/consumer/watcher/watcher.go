@@ -24,10 +24,10 @@ type Config struct {
 	NATS  stream.ConnConfig
 	Log   *slog.Logger
 
-	// Only package inbox registers its streams in inbox_consumers. Stream is watched beside those if StreamGiven is
-	// set, and otherwise only while there are none.
-	Stream      string
-	StreamGiven bool
+	// Only package inbox registers its streams in inbox_consumers. Streams are watched beside those, and DefaultStream
+	// only while there are none of either kind.
+	Streams       []string
+	DefaultStream string
 }
 
 // Watcher watches one inbox. Its Handler is safe for concurrent use beside one call of Run.
@@ -119,9 +119,14 @@ func (w *Watcher) round(ctx context.Context) (*report, error) {
 }
 
 func (c Config) streamsToWatch(registered []string) []string {
-	wanted := c.StreamGiven || len(registered) == 0
-	if wanted && !slices.Contains(registered, c.Stream) {
-		return append(registered, c.Stream)
+	names := slices.Clone(registered)
+	for _, name := range c.Streams {
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
 	}
-	return registered
+	if len(names) == 0 {
+		return []string{c.DefaultStream}
+	}
+	return names
 }
