@@ -27,6 +27,7 @@ func (a *app) doctorCommand() *cli.Command {
 				Production:    a.reader.flag(production),
 			}
 			return func(ctx context.Context, c common) error {
+				options.Guessed = c.guessed()
 				options.Leader = c.stored.Leader
 				options.HasLed = c.stored.LastLeaderServer.Hosts != ""
 				options.NeverLed = c.stored.Found() && !options.HasLed

@@ -183,6 +183,7 @@ type common struct {
 
 	given       setup.Setup  // the part of the set-up that flags and variables specify
 	stored      setup.Stored // as resolve has read it from PostgreSQL; zero before, and if it was not read
+	unread      bool         // resolve has failed to read it, and the command continues with defaults
 	changeSetup bool         // --change-setup: the given set-up may replace the stored one
 
 	argument string // "" for a command that takes none

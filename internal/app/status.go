@@ -11,6 +11,8 @@ import (
 
 	"github.com/relay/relay/internal/health/checkup"
 	"github.com/relay/relay/internal/health/monitor"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/typed"
 	"github.com/relay/relay/stream"
@@ -47,6 +49,10 @@ func (a *app) statusCommand() *cli.Command {
 				q.Config = c.Config
 				q.JSON = c.json
 				q.Leader = c.stored.Leader
+				q.Guessed = c.guessed()
+				if c.unread {
+					q.ReadSetup = c.readSetupAgain
+				}
 				if live {
 					ctx, stop := a.untilSignal(ctx)
 					defer stop()
@@ -58,6 +64,12 @@ func (a *app) statusCommand() *cli.Command {
 				}, report.Verdict, postgresErr)
 			}
 		})
+}
+
+// readSetupAgain is for checkup.StatusQuery.ReadSetup.
+func (c common) readSetupAgain(ctx context.Context) (servers.Config, setup.Leader, error) {
+	p, err := c.pipeline().Resolve(ctx)
+	return p.Config, p.Stored.Leader, err
 }
 
 // readSeconds reads a number of seconds, 30 or 0.5, or a time like 30s.

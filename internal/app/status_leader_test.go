@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -162,5 +163,23 @@ func TestStatusOfAStalledLeader(t *testing.T) {
 	}
 	if strings.Contains(text.stdout, "relay status") {
 		t.Errorf("it names itself as what helps:\n%s", text.stdout)
+	}
+}
+
+// The checklist gives each host its own relay's address, which on one host is that of the standby.
+func TestStatusAtAStandbysAddress(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	leader, _ := w.startRelay()
+	leader.waitFor(t, leader.log, "to=publishing")
+	_, address := w.startRelay()
+	sandbox.WaitFor(t, 20*time.Second, "the standby knows the leader", func() (bool, error) {
+		self := fetch(t, address+"/status")
+		return strings.Contains(self, `"pid"`) && regexp.MustCompile(`"ready": ?true`).MatchString(self), errors.New(self)
+	})
+	r, got := w.status(catchUp + " --relay " + address)
+	aboutLeader := r.Reasons.From(finding.Warn).Has("leader")
+	if got.code != exitOK || aboutLeader || r.Leader == nil || r.Leader.URL != nil {
+		t.Errorf("%+v", got)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/health/checkup"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/internal/text/human"
@@ -103,12 +104,21 @@ func (a *app) resolve(ctx context.Context, groups group, c common) (common, erro
 	}
 	resolved, err := p.Resolve(ctx)
 	if err != nil && groups&reportsOutages != 0 { // the command itself reports that PostgreSQL cannot be asked
+		c.unread = true
 		return c, nil
 	}
 	if err != nil {
 		return c, err
 	}
 	return c.adopt(ctx, resolved, groups)
+}
+
+// guessed returns the settings that are mere defaults, because the stored set-up could not be read.
+func (c common) guessed() checkup.Guessed {
+	if !c.unread {
+		return checkup.Guessed{}
+	}
+	return checkup.Guessed{Stream: c.given.Stream == "", Subject: c.given.Subject == "", Fence: c.given.Fence == ""}
 }
 
 // adopt returns c with the settings of the resolved pipeline p.

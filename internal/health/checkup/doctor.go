@@ -31,6 +31,7 @@ type DoctorReport struct {
 	fixes           human.Fixes // adds the flags to each fix, and makes all relay setup among them the same line
 	production      bool        // the checks include those of the production checklist
 	missesChecklist bool        // they do not, and the checklist would add a finding or raise its level
+	guessed         Guessed     // the heading leaves those names out
 }
 
 // DoctorCheck is a finding about one of the servers.
@@ -47,18 +48,19 @@ type DoctorOptions struct {
 	HasLed        bool          // a leader has stored its options, so Leader is known
 	NeverLed      bool          // a set-up is stored, and no relay has led with it
 	Production    bool          // judge by the production checklist, too
+	Guessed       Guessed
 }
 
 // Examine runs relay doctor: it gathers the answers of both servers, and then adds the checks of PostgreSQL and those
 // of NATS to the report. It returns an error if PostgreSQL could not be asked; the report is valid in any case.
 func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorReport, error) {
-	s := inspectServers(ctx, c)
+	s := inspectServers(ctx, c, o.Guessed)
 	defer s.close(ctx)
 	pg, postgresErr := s.examinePostgres(ctx)
 	nats := s.examineNATS(ctx, outbox.Origin{Slot: c.Slot.Slot, System: cmp.Or(pg.SystemID, pg.ReplicationSystemID)})
 	nats.ConfirmDelay = o.Leader.ConfirmDelay
 
-	report := &DoctorReport{Verdict: VerdictOK, fixes: human.Fixes{Complete: c.Typed}}
+	report := &DoctorReport{Verdict: VerdictOK, fixes: human.Fixes{Complete: c.Typed}, guessed: s.guessed}
 	if postgresErr != nil {
 		report.add(onPostgres, finding.Of("connection", postgresErr))
 	} else {

@@ -21,9 +21,10 @@ func PrintDoctor(w io.Writer, p human.OutputStyle, c servers.Config, r *DoctorRe
 	if p.Width > 0 {
 		first, last = byUrgency(r.Checks)
 	}
-	text := textOfChecks(p, c, first)
+	headings := doctorHeadings(c, r.guessed)
+	text := textOfChecks(p, headings, first)
 	if len(last) > 0 {
-		text += p.Paint(human.Yellow, "Needs attention:") + "\n\n" + textOfChecks(p, c, last)
+		text += p.Paint(human.Yellow, "Needs attention:") + "\n\n" + textOfChecks(p, headings, last)
 	}
 	_, err := io.WriteString(w, p.Flow(text+doctorSummary(r)+"\n"+doctorClosing(c, r)))
 	return err
@@ -47,7 +48,7 @@ func byUrgency(checks []DoctorCheck) (passed, others []DoctorCheck) {
 }
 
 // textOfChecks writes checks under the headings of their servers, and an empty line after them.
-func textOfChecks(p human.OutputStyle, c servers.Config, checks []DoctorCheck) string {
+func textOfChecks(p human.OutputStyle, headings map[string]string, checks []DoctorCheck) string {
 	if len(checks) == 0 {
 		return ""
 	}
@@ -63,7 +64,7 @@ func textOfChecks(p human.OutputStyle, c servers.Config, checks []DoctorCheck) s
 				b.WriteByte('\n')
 			}
 			server = check.Server
-			b.WriteString(doctorHeading(c, server))
+			b.WriteString(headings[server] + "\n")
 		}
 		b.WriteString(checkText(p, check, nameWidth))
 		if i+1 < len(checks) && checks[i+1].Fix == check.Fix {
@@ -85,11 +86,17 @@ func checkText(p human.OutputStyle, check DoctorCheck, nameWidth int) string {
 	return "  " + mark(p, check.Level) + name + strings.Join(lines, "\n"+strings.Repeat(" ", indent)) + "\n"
 }
 
-func doctorHeading(c servers.Config, server string) string {
-	if server == onPostgres {
-		return fmt.Sprintf("PostgreSQL %s, slot %s, table %s\n", c.Where(), c.Slot.Slot, c.Slot.TableNames())
+// doctorHeadings returns the heading of each server. That of NATS names no guess.
+func doctorHeadings(c servers.Config, guessed Guessed) map[string]string {
+	nats := "NATS " + c.NATS.Servers()
+	if !guessed.Stream {
+		nats += ", stream " + c.Stream
 	}
-	return fmt.Sprintf("NATS %s, stream %s, subject %s\n", c.NATS.Servers(), c.Stream, c.Subject)
+	if !guessed.Subject {
+		nats += ", subject " + c.Subject.String()
+	}
+	postgres := fmt.Sprintf("PostgreSQL %s, slot %s, table %s", c.Where(), c.Slot.Slot, c.Slot.TableNames())
+	return map[string]string{onPostgres: postgres, onNATS: nats}
 }
 
 // mark writes a level in four characters.

@@ -2,6 +2,7 @@ package checkup
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 // that only one of the commands has. It is owned by one goroutine, which must close it.
 type inspection struct {
 	servers.Config
+	guessed Guessed // zero if PostgreSQL has answered
 
 	seen     servers.Observation // the catalog, completed with the stream's facts if NATS has answered
 	state    *slot.State         // points into seen; nil if the inspection of PostgreSQL has failed
@@ -39,16 +41,29 @@ type inspection struct {
 
 // inspectServers asks both servers at the same time, so that a silent one does not delay the other's answer. Failures
 // are part of the result.
-func inspectServers(ctx context.Context, c servers.Config) *inspection {
-	s := &inspection{Config: c}
+func inspectServers(ctx context.Context, c servers.Config, guessed Guessed) *inspection {
+	s := &inspection{Config: c, guessed: guessed}
 	var both sync.WaitGroup
 	both.Go(func() { s.inspectStream(ctx) })
 	s.stateErr = s.ask(ctx, s.inspectSlot)
 	both.Wait()
+	if s.stateErr == nil {
+		s.trustDefaults(ctx)
+	}
 	if s.state != nil && s.stream != nil {
 		s.seen = servers.WithStream(*s.state, c.Slot, *s.stream, s.newest) // s.state points into s.seen, and follows
 	}
 	return s
+}
+
+// trustDefaults is for a PostgreSQL that answers, although the set-up could not be read. No outage then fails the
+// report, and it must not pass with a stream that nobody has looked at. So the default names count.
+func (s *inspection) trustDefaults(ctx context.Context) {
+	s.guessed = Guessed{}
+	if errors.Is(s.streamErr, errStreamGuessed) {
+		s.nc.Close()
+		s.inspectStream(ctx)
+	}
 }
 
 // inspectSlot reads the catalog, the audit's stored summary and why the automatic repair has failed, and sets seen,
@@ -77,6 +92,10 @@ func (s *inspection) inspectStream(ctx context.Context) {
 	defer cancel()
 	s.nc, s.dialErr = stream.DialAPI(ctx, s.NATS)
 	if s.dialErr != nil {
+		return
+	}
+	if s.guessed.Stream {
+		s.streamErr = errStreamGuessed
 		return
 	}
 	state, newest, err := stream.InspectNewest(ctx, s.nc, s.NATS.JSDomain, s.Stream)

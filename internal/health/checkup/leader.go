@@ -77,5 +77,15 @@ func (r Relay) holds(status *monitor.Self, held *slot.Slot) bool {
 	return held.Holder.Since.Equal(*status.Holder.Since)
 }
 
+// standsBy reports whether a relay is a standby of the slot's holder. status is nil if no relay has answered. A standby
+// that sees another holder is one of a namesake, in another cluster. One that sees none cannot reach PostgreSQL, or has
+// not polled it since the takeover.
+func standsBy(status *monitor.Self, held *slot.Slot) bool {
+	if status == nil || pump.State(status.State) != pump.StateStandby || status.Slot != held.Name {
+		return false
+	}
+	return status.Holder == nil || held.ActivePID != nil && status.Holder.PID == *held.ActivePID
+}
+
 // name returns the address without a password.
 func (r Relay) name() string { return r.URL.Redacted() }

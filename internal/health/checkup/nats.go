@@ -19,6 +19,7 @@ type NATS struct {
 	Domain     string
 	Inboxes    string // filter of the subjects for replies
 	Restore    string // the commands that recreate a lost stream; "" if its settings are not known
+	Guessed    Guessed
 
 	ConfirmDelay time.Duration // of the last leader
 
@@ -60,7 +61,7 @@ const tailMessages = 20
 func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS {
 	n := NATS{
 		Servers: s.NATS.Servers(), StreamName: s.Stream, Template: s.Subject.String(), Fence: s.Fence,
-		Domain: s.NATS.JSDomain, Inboxes: s.NATS.Answers(),
+		Domain: s.NATS.JSDomain, Inboxes: s.NATS.Answers(), Guessed: s.guessed,
 		ConnectErr: s.dialErr, MaxPayload: s.maxPayload, Stream: s.stream, StreamErr: s.streamErr,
 	}
 	if s.dialErr != nil {

@@ -23,11 +23,7 @@ func (e NATS) Findings() finding.List {
 		return finding.List{finding.Of("connection", e.ConnectErr)}
 	}
 	j.server()
-	if j.User == nil {
-		j.Unknown("permissions", "not checked: %v; a right to publish cannot be tried without publishing", j.UserErr)
-	} else {
-		j.List = append(j.List, j.User.Judge(stream.Publishes(j.Domain, j.StreamName, j.Template), j.Inboxes)...)
-	}
+	j.permissions()
 	if e.Stream == nil {
 		j.noStream()
 		return j.List
@@ -38,7 +34,7 @@ func (e NATS) Findings() finding.List {
 	j.replicas()
 	j.limits()
 	j.writers()
-	return j.List
+	return e.Guessed.markUnchecked(j.List)
 }
 
 // natsJudge collects the findings of one examination. Each method judges one topic from the embedded answers, and
@@ -68,9 +64,32 @@ func (j *natsJudge) server() {
 	}
 }
 
+// permissions judges whether the user may use relay's subjects, as far as those are known.
+func (j *natsJudge) permissions() {
+	if j.User == nil {
+		j.Unknown("permissions", "not checked: %v; a right to publish cannot be tried without publishing", j.UserErr)
+		return
+	}
+	template := j.Template
+	if j.Guessed.Subject {
+		template = "" // which has no subjects
+	}
+	subjects := stream.Publishes(j.Domain, j.StreamName, template)
+	if j.Guessed.Stream {
+		subjects = nil
+	}
+	found := j.User.Judge(subjects, j.Inboxes)
+	partly := (j.Guessed.Stream || j.Guessed.Subject) && j.User.Permissions != nil
+	if partly {
+		found = found.From(finding.Warn)
+		found.Unknown("permissions", "not checked in full: only PostgreSQL has relay's subjects, unless you give --stream and --subject")
+	}
+	j.List = append(j.List, found...)
+}
+
 // account judges how much the account has used of the storage that the stream needs.
 func (j *natsJudge) account(a *stream.Account) {
-	if errors.Is(j.StreamErr, errOtherDatabasesStream) { // the tier of this service's stream is not known
+	if notOwnStream(j.StreamErr) { // the tier of this service's stream is not known
 		return
 	}
 	var s stream.State // without a stream, this stands for what relay setup would create: one replica in files
@@ -116,12 +135,17 @@ func (j *natsJudge) storageUse(storage, serverLimit string, used, limit int64) {
 	}
 }
 
+// notOwnStream reports whether a stream was left alone because it is, or may be, another service's.
+func notOwnStream(err error) bool {
+	return errors.Is(err, errOtherDatabasesStream) || errors.Is(err, errStreamGuessed)
+}
+
 // noStream reports why there is no stream to judge.
 func (j *natsJudge) noStream() {
 	switch err := j.StreamErr; {
 	case errors.Is(err, stream.ErrNoJetStream): // reported already
 	case errors.Is(err, stream.ErrNoPermission) && j.From(finding.Warn).Has("permissions"): // reported already
-	case errors.Is(err, errOtherDatabasesStream):
+	case notOwnStream(err):
 		j.Unknown("stream", "not checked: %v", err)
 	case errors.Is(err, stream.ErrStreamMissing):
 		j.Add(finding.Fail, "stream", finding.StreamMissing,

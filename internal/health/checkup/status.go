@@ -34,6 +34,10 @@ type StatusQuery struct {
 	Leader setup.Leader                      // as stored
 	rates  func(slot.State) monitor.WALRates // from earlier looks; nil if status looks only once
 
+	Guessed Guessed
+	// ReadSetup is set if the stored set-up could not be read. Watch calls it before each further look until it succeeds.
+	ReadSetup func(context.Context) (servers.Config, setup.Leader, error)
+
 	searches *stream.Searches // of earlier looks; nil if status looks only once
 }
 
@@ -48,7 +52,7 @@ type answers struct {
 	wal           serverWAL
 	leader        *monitor.Self // the answer of the relay that holds the slot
 	leaderErr     error         // why there is none, although the slot is held
-	standby       *monitor.Self // of a relay that runs while there is no leader
+	standby       *monitor.Self // of a relay that stands by, or that runs while there is no leader
 	rows          *rowEstimate  // of the pending events; only if WAL is unconfirmed and no leader has answered
 	sweep         *sweepReport  // of the audit, while it sweeps in slices
 	nextEvent     finding.List  // a poison event at which the next relay would halt
@@ -66,7 +70,7 @@ type answers struct {
 // valid in any case.
 func (q StatusQuery) Look(ctx context.Context) (*StatusReport, *slot.State, error) {
 	servers.Survey(ctx, q.Config) // asks the hosts of the database URL, so that the connections avoid a former primary
-	a := &answers{inspection: inspectServers(ctx, q.Config), hosts: servers.JudgeHosts(q.Config)}
+	a := &answers{inspection: inspectServers(ctx, q.Config, q.Guessed), hosts: servers.JudgeHosts(q.Config)}
 	defer a.close(ctx)
 	if slotIsElsewhere(a.state) { // as when the operator of a second service omits --slot
 		return q.judgeElsewhere(a, a.askOwnSlots(ctx)), a.state, nil
@@ -152,8 +156,8 @@ func (q StatusQuery) askStored(ctx context.Context, conn *pgx.Conn, a *answers) 
 	return nil
 }
 
-// askRelay asks the relay at q.Relay for its status. It sets a.leader if that relay holds the slot, a.leaderErr if the
-// slot is held and that relay is unreachable or not the holder, and a.standby if the slot is free.
+// askRelay asks the relay at q.Relay for its status. It sets a.leader if that relay holds the slot, and a.standby if it
+// stands by for the slot or the slot is free. Otherwise it sets a.leaderErr.
 func (q StatusQuery) askRelay(ctx context.Context, a *answers) {
 	s := a.state.Slot
 	if q.Relay.URL == nil || s == nil || a.state.InRecovery {
@@ -162,9 +166,9 @@ func (q StatusQuery) askRelay(ctx context.Context, a *answers) {
 	switch asked, err := q.Relay.ask(ctx, s); {
 	case err == nil:
 		a.leader = asked
-	case s.Active:
+	case s.Active && !standsBy(asked, s):
 		a.leaderErr = err
-	default: // the slot is free, so an error is expected: a standby's status comes with errNotLeader, else it is nil
+	default: // an error is expected: a standby's status comes with errNotLeader, else it is nil
 		a.standby = asked
 	}
 }

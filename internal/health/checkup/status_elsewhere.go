@@ -55,6 +55,6 @@ func (q StatusQuery) judgeElsewhere(a *answers, ownSlots []string) *StatusReport
 			"slot %q on %s belongs to database %q", q.Slot.Slot, a.state.Where, a.state.Slot.Database)
 	}
 	r := &StatusReport{}
-	q.conclude(r, diagnosis.Facts{Catalog: catalog, StreamErr: a.dialErr}, "")
+	q.conclude(r, diagnosis.Facts{Catalog: catalog, StreamErr: a.dialErr}.Faults(), "")
 	return r
 }

@@ -21,6 +21,10 @@ import (
 func (q StatusQuery) judge(a *answers) *StatusReport {
 	r := &StatusReport{}
 	streamErr := a.accepted.Advise(q.Stream, q.StreamError(a.streamErr))
+	if errors.Is(streamErr, errStreamGuessed) {
+		r.Reasons.Add(finding.Unknown, "stream", finding.StreamUnknown, "", "the stream is not checked: %v", streamErr)
+		streamErr = nil
+	}
 	facts := diagnosis.Facts{
 		PostgresErr: a.stateErr, Stream: a.view, StreamErr: cmp.Or(a.dialErr, streamErr),
 		Subject: q.Subject.String(), Fence: q.Fence, StallLimit: q.Limits.Consumer,
@@ -37,15 +41,15 @@ func (q StatusQuery) judge(a *answers) *StatusReport {
 	if a.view != nil {
 		r.addStream(a.view, a.accepted)
 	}
-	q.conclude(r, facts, rightSlot)
+	q.conclude(r, a.guessed.omit(facts.Faults()), rightSlot)
 	return r
 }
 
-// conclude adds the faults among the facts to the report's reasons, orders all by their causes, completes their fixes,
+// conclude adds the servers' faults to the report's reasons, orders all by their causes, completes their fixes,
 // and sets the verdict. rightSlot is the fix for a forgotten --slot, or empty. It replaces each relay setup, because
 // the stream then only seems to be missing, too.
-func (q StatusQuery) conclude(r *StatusReport, facts diagnosis.Facts, rightSlot string) {
-	r.Reasons = diagnosis.Diagnose(append(facts.Faults(), r.Reasons...))
+func (q StatusQuery) conclude(r *StatusReport, faults finding.List, rightSlot string) {
+	r.Reasons = diagnosis.Diagnose(append(faults, r.Reasons...))
 	fixes := human.Fixes{Complete: q.Typed, Setup: rightSlot}
 	for i := range r.Reasons {
 		r.Reasons[i].Fix = fixes.Of(r.Reasons[i].Fix)
@@ -169,7 +173,7 @@ func (r *StatusReport) addLeader(address Relay, s *monitor.Self) {
 	}
 }
 
-// addStandby warns if the slot is free and a relay for it runs but is not ready, with that relay's reason. s is nil if
+// addStandby warns if a relay for the slot runs without leading and is not ready, with that relay's reason. s is nil if
 // no relay has answered. dialErr is why status cannot connect to NATS itself. That is reported already, so the same
 // error in the relay's reason is not repeated.
 func (r *StatusReport) addStandby(address Relay, s *monitor.Self, dialErr error) {

@@ -104,13 +104,14 @@ func statusRow(b *strings.Builder, p human.OutputStyle, name, left, right string
 }
 
 // printReasons writes the report's warnings and failures, each with its fix below. Why a figure is unknown is left to
-// the JSON, except for the consumers, and for the number of pending events beside a verdict that is not ok.
+// the JSON, except for the stream, its consumers, and the number of pending events beside a verdict that is not ok.
 func printReasons(b *strings.Builder, p human.OutputStyle, r *StatusReport) {
 	var reasons finding.List
 	for _, f := range r.Reasons {
 		fault := f.Level >= finding.Warn // warn, behind or fail
 		explainsPending := f.Code == finding.PendingUnknown && r.Verdict != VerdictOK
-		if fault || explainsPending || f.Code == finding.ConsumersUnknown {
+		unchecked := f.Code == finding.ConsumersUnknown || f.Code == finding.StreamUnknown
+		if fault || explainsPending || unchecked {
 			reasons = append(reasons, f)
 		}
 	}

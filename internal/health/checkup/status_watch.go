@@ -86,7 +86,23 @@ func (w *statusWatch) run(ctx context.Context, show func(*StatusReport, *slot.St
 			return nil
 		case <-ticker.C:
 		}
+		w.q.completeSetup(ctx)
 	}
+}
+
+// completeSetup replaces the default names by the stored ones, once PostgreSQL is back after an outage at the start.
+func (q *StatusQuery) completeSetup(ctx context.Context) {
+	if q.ReadSetup == nil {
+		return
+	}
+	config, leader, err := q.ReadSetup(ctx)
+	if err != nil { // the look reports the outage
+		return
+	}
+	q.Config = config
+	q.Leader = leader
+	q.Guessed = Guessed{}
+	q.ReadSetup = nil
 }
 
 // remember adds a look for the rates and the charts, and drops the oldest beyond maxLooks. s is nil if PostgreSQL could
