@@ -7,6 +7,7 @@
 //	State.Findings          what is wrong with the stream
 //	Create                  the stream, unless it exists
 //	Reader  -> Message      the stored messages, in order: publisher reads the tail, and Follow shows messages to people
+//	Viewer  -> View         the stream and its consumers, again and again; Searches keeps that cheap for the server
 //
 // Only Create changes anything.
 package stream

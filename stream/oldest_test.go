@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
@@ -298,20 +299,24 @@ func (s *backlogScene) listed(r *Reader) *Consumer {
 	return &all[0]
 }
 
-// A consumer that began with new messages has the ack floor 0 until its first ack, as has its successor.
-func TestOldestOfARecreatedConsumerWithTheSameFloor(t *testing.T) {
+func TestWhenASearchContinues(t *testing.T) {
 	t.Parallel()
-	s := newBacklogScene(t, "rare")
-	s.publish("rare", 1)
-	for _, policy := range []jetstream.DeliverPolicy{jetstream.DeliverNewPolicy, jetstream.DeliverAllPolicy} {
-		s.check(s.js.DeleteConsumer(t.Context(), "OUTBOX", "billing"))
-		s.configure(jetstream.ConsumerConfig{FilterSubject: "rare", DeliverPolicy: policy})
-		if policy == jetstream.DeliverNewPolicy {
-			s.idle(5)
+	for name, test := range map[string]struct {
+		change    func(*consumerInfo)
+		continues bool
+	}{
+		"it has acked":                  {func(i *consumerInfo) { i.AckFloor.Sequence++ }, true},
+		"another server answers for it": {func(i *consumerInfo) { i.Created = i.Created.Add(time.Millisecond) }, true},
+		"it was recreated":              {func(i *consumerInfo) { i.Created = i.Created.Add(time.Second) }, false},
+		"at once, with another start":   {func(i *consumerInfo) { i.Config.DeliverPolicy = "new" }, false},
+	} {
+		info := consumerInfo{Created: time.Unix(1000, 0)}
+		earlier := newSearch(&Consumer{info: info}, State{})
+		test.change(&info)
+		if got := newSearch(&Consumer{info: info}, State{}).follows(earlier); got != test.continues {
+			t.Errorf("%s: %t", name, got)
 		}
 	}
-	s.publish("rare", 1)
-	s.expect(2, 1)
 }
 
 func TestMessageArrivesAfterTheStreamWasInspected(t *testing.T) {
