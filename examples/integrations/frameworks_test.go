@@ -3,6 +3,7 @@ package integrations
 import (
 	"context"
 	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -20,12 +21,12 @@ import (
 )
 
 // testFramework gives a consumer five events, of which one is processed already and one fails at its first delivery.
-// The consumer's NATS user has only the permissions of the production checklist.
-func testFramework(t *testing.T, start func(db *pgxpool.Pool, natsURL string)) (*pgxpool.Pool, jetstream.Stream) {
+// The consumer's NATS user has only the permissions of the production checklist. With a tlsFile, NATS demands TLS.
+func testFramework(t *testing.T, tlsFile string, start func(db *pgxpool.Pool, natsURL string)) (*pgxpool.Pool, jetstream.Stream) {
 	t.Helper()
-	checklist := reference.Checklist(t, nil)
-	broker := sandbox.NATSWithPermissions(t, checklist)
+	broker := sandbox.EncryptedNATSWithPermissions(t, reference.Checklist(t, nil), tlsFile)
 	db, config := servers(t)
+	config.NATS.TLSCA = tlsFile
 	config.NATS.URL = "nats://admin:secret@" + broker.Addr()
 	config.MaxBytes = 1 << 20
 	relay := relaytest.Start(t, config)
@@ -44,7 +45,11 @@ func testFramework(t *testing.T, start func(db *pgxpool.Pool, natsURL string)) (
 	if shipped != "{1,3,4,5}" {
 		t.Errorf("shipped %s", shipped)
 	}
-	nc, err := nats.Connect(config.NATS.URL)
+	var options []nats.Option
+	if tlsFile != "" {
+		options = append(options, nats.RootCAs(tlsFile))
+	}
+	nc, err := nats.Connect(config.NATS.URL, options...)
 	check(t, err)
 	t.Cleanup(nc.Close)
 	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(time.Minute))
@@ -58,7 +63,7 @@ func testFramework(t *testing.T, start func(db *pgxpool.Pool, natsURL string)) (
 }
 
 func TestWatermill(t *testing.T) {
-	testFramework(t, func(db *pgxpool.Pool, natsURL string) {
+	testFramework(t, "", func(db *pgxpool.Pool, natsURL string) {
 		log := watermill.NopLogger{}
 		subscriber, err := WatermillSubscriber(natsURL, log)
 		check(t, err)
@@ -83,10 +88,13 @@ func TestFastStream(t *testing.T) {
 	if python == "" {
 		t.Skip("RELAY_TEST_PYTHON names no interpreter with FastStream; .ci/run makes one")
 	}
-	db, stream := testFramework(t, func(db *pgxpool.Pool, natsURL string) {
+	tlsFile := filepath.Join(t.TempDir(), "nats.pem")
+	check(t, sandbox.WriteKeyPair(tlsFile))
+	db, stream := testFramework(t, tlsFile, func(db *pgxpool.Pool, natsURL string) {
+		twoServers := natsURL + "," + natsURL // a list, as for the checklist's cluster
 		p, err := sandbox.StartProcess(t.Context(), sandbox.ProcessConfig{
 			Path: python, Args: []string{"shipping_faststream.py"},
-			Env: []string{"DATABASE_URL=" + db.Config().ConnString(), "NATS_URL=" + natsURL},
+			Env: []string{"DATABASE_URL=" + db.Config().ConnString(), "NATS_URL=" + twoServers, "NATS_CA=" + tlsFile},
 		})
 		check(t, err)
 		t.Cleanup(func() {

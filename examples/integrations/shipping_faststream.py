@@ -2,14 +2,18 @@
 
 pip install "faststream[nats]" "nats-py>=2.15" "psycopg[binary]" psycopg-pool
 DATABASE_URL=postgres://... NATS_URL=nats://... python shipping_faststream.py
+
+NATS_URL can list several servers, each as tls://USER:PASSWORD@HOST. NATS_CA names the certificate of a private authority.
 """
 
 import asyncio
 import os
+import ssl
 
 import nats.errors
 from faststream import AckPolicy, FastStream
 from faststream.nats import ConsumerConfig, JStream, NatsBroker, NatsMessage
+from faststream.security import BaseSecurity
 from nats.js.errors import NotFoundError
 from psycopg_pool import AsyncConnectionPool
 
@@ -18,7 +22,9 @@ SUBJECT = "outbox.order.placed"
 # One message in flight keeps the order.
 CONSUMER = ConsumerConfig(name="shipping", durable_name="shipping", filter_subject=SUBJECT, max_ack_pending=1)
 
-broker = NatsBroker(os.environ["NATS_URL"])
+authority = os.environ.get("NATS_CA")
+security = BaseSecurity(ssl_context=ssl.create_default_context(cafile=authority)) if authority else None
+broker = NatsBroker(os.environ["NATS_URL"].split(","), security=security)
 pool = AsyncConnectionPool(os.environ["DATABASE_URL"], open=False, min_size=1)
 
 

@@ -21,53 +21,17 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-const (
-	pythonEnv = "RELAY_TEST_PYTHON"       // the interpreter that has the packages of shipping.py
-	nodeEnv   = "RELAY_TEST_NODE_MODULES" // the folder node_modules that has the packages of shipping.mts
-)
-
 // language has the paths of an interpreter and of both programs.
 type language struct{ interpreter, order, shipping string }
 
 func python(t *testing.T) language {
 	t.Helper()
-	interpreter := os.Getenv(pythonEnv)
-	if interpreter == "" {
-		interpreter = "python3"
-		if err := exec.CommandContext(t.Context(), interpreter, "-c", "import nats, psycopg").Run(); err != nil {
-			t.Skipf("no python3 with nats-py and psycopg (%s names one): %v", pythonEnv, err)
-		}
-	}
-	return language{interpreter, "order.py", "shipping.py"}
+	return language{sandbox.Python(t), "order.py", "shipping.py"}
 }
 
-// typescript checks the types of both programs. The compiler also makes JavaScript of
-// them, for a Node.js that does not run TypeScript yet, and refuses what a newer one could not run as it is.
 func typescript(t *testing.T) language {
 	t.Helper()
-	modules := os.Getenv(nodeEnv)
-	if modules == "" {
-		t.Skipf("no packages for Node.js (%s names their folder; .ci/run makes one)", nodeEnv)
-	}
-	dir := t.TempDir() // Node.js looks for packages beside the program
-	for _, name := range []string{"order.mts", "shipping.mts", "tables.sql"} {
-		source, err := os.ReadFile(name)
-		if err == nil {
-			err = os.WriteFile(filepath.Join(dir, name), source, 0o600)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := os.Symlink(modules, filepath.Join(dir, "node_modules")); err != nil {
-		t.Fatal(err)
-	}
-	compiler := exec.CommandContext(t.Context(), filepath.Join(modules, ".bin", "tsc"),
-		"--strict", "--module", "nodenext", "--erasableSyntaxOnly", "--verbatimModuleSyntax", "order.mts", "shipping.mts")
-	compiler.Dir = dir
-	if out, err := compiler.CombinedOutput(); err != nil {
-		t.Fatalf("tsc: %v\n%s", err, out)
-	}
+	dir := sandbox.CompileTypeScript(t, "order.mts", "shipping.mts", "tables.sql")
 	return language{"node", filepath.Join(dir, "order.mjs"), filepath.Join(dir, "shipping.mjs")}
 }
 

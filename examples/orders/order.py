@@ -4,7 +4,8 @@
     relay setup
     DATABASE_URL=postgres://... python order.py ann 1250
 
-The order and its event commit together, or neither does. The program creates the tables of tables.sql.
+The order and its event commit together, or neither does.
+The program creates the tables of tables.sql, or expects the table orders if its role may not create tables.
 """
 
 import os
@@ -13,6 +14,7 @@ import uuid
 from pathlib import Path
 
 import psycopg
+from psycopg.errors import InsufficientPrivilege, InvalidSchemaName
 from psycopg.pq import TransactionStatus
 from psycopg.types.json import Jsonb
 
@@ -35,6 +37,15 @@ def place(db: psycopg.Connection, customer: str, cents: int, headers: dict[str, 
     return order_id
 
 
+def ensure_tables(db: psycopg.Connection) -> None:
+    """Create the tables. PostgreSQL refuses that to a role that may create none, even if a migration has created them."""
+    try:
+        db.execute(Path(__file__).with_name("tables.sql").read_bytes())
+    except (InsufficientPrivilege, InvalidSchemaName) as err:  # the second: the role may use no schema of its search_path
+        if db.execute("SELECT WHERE to_regclass('orders') IS NULL").rowcount == 1:
+            sys.exit(f"missing tables: orders; this role cannot create them from tables.sql: {err}")
+
+
 def main() -> None:
     if len(sys.argv) != 3 or not sys.argv[2].isdecimal():
         sys.exit("usage: python order.py CUSTOMER CENTS")
@@ -42,7 +53,7 @@ def main() -> None:
     if parent := os.environ.get("TRACEPARENT"):  # in a service: opentelemetry.propagate.inject(headers)
         headers["traceparent"] = parent
     with psycopg.connect(os.environ["DATABASE_URL"], autocommit=True) as db:
-        db.execute(Path(__file__).with_name("tables.sql").read_bytes())
+        ensure_tables(db)
         print(place(db, sys.argv[1], int(sys.argv[2]), headers))
 
 

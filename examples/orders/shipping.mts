@@ -6,16 +6,16 @@
 // Node.js runs TypeScript from 22.18 on; for an older one, tsc makes JavaScript of it. Both packages of NATS need the same
 // version. pg takes only one host in a URL, so DATABASE_URL can have several URLs.
 //
-// If NATS needs a login, set NATS_USER and NATS_PASSWORD. The permissions of docs/production.md suffice, with CONSUMER as
-// the name. docs/any-language.md explains each step of the program.
+// If NATS needs a login, set NATS_USER and NATS_PASSWORD, and for a private authority NATS_CA. With CONSUMER and STREAM, the
+// role and the NATS user of docs/production.md suffice. docs/any-language.md has that command, and explains each step.
 //
 // Each event takes effect once, although it can be delivered twice: the transaction of the effect also inserts the event's
 // id into processed_events, and the message is acked after the commit. Only one message is in flight, which keeps the order.
 // If the program dies before the commit, nothing has changed, and the event is delivered again. If it dies after the commit,
 // the next delivery finds the id and is only acked.
 //
-// The program creates the tables of tables.sql. It waits for both servers and reconnects to them for ever, and
-// recreates its JetStream consumer if that is deleted.
+// The program creates the tables of tables.sql, or expects them if its role may not create tables. It waits for both servers
+// and reconnects to them for ever, and recreates its JetStream consumer if that is deleted.
 //
 // A failing event is retried each second and blocks those after it, until the cause is fixed or, if you set ATTEMPTS, until
 // that delivery. An unreadable event moves to inbox_dead at once. The program serves `relay inbox retry` and `redeliver`.
@@ -34,9 +34,10 @@ import {
 import { connect, type NatsConnection, nanos } from "@nats-io/transport-node";
 import pg from "pg";
 
-const CONSUMER = "shipping-typescript";
+const CONSUMER = process.env.CONSUMER ?? "shipping-typescript";
 const STREAM = process.env.STREAM ?? "OUTBOX";
 const ATTEMPTS = Number(process.env.ATTEMPTS ?? Infinity);
+const USED_TABLES = ["shipments", "processed_events", "inbox_dead", "inbox_horizons"];
 const CLAIM = "INSERT INTO processed_events (consumer, event_id) VALUES ($1, $2) ON CONFLICT DO NOTHING";
 const EVENT = "WHERE consumer = $1 AND event_id = $2";
 // pg can tell a vanished host from a slow statement only by time, so this must exceed your slowest statement.
@@ -215,7 +216,25 @@ async function withDatabase(work: (db: pg.Client) => Promise<unknown>): Promise<
   }
 }
 
+// ensureTables creates the tables. PostgreSQL refuses that to a role that may create none, even if a migration has created them.
+async function ensureTables(db: pg.Client, tables: string): Promise<void> {
+  try {
+    await db.query(tables);
+  } catch (err) {
+    // The role lacks the privilege, or may use no schema of its search_path.
+    const refused = err instanceof pg.DatabaseError && (err.code === "42501" || err.code === "3F000");
+    if (!refused) throw err;
+    const absent = "SELECT name FROM unnest($1::text[]) name WHERE to_regclass(name) IS NULL";
+    const { rows } = await db.query<{ name: string }>(absent, [USED_TABLES]);
+    if (rows.length === 0) return;
+    const missing = rows.map((row) => row.name).join(", ");
+    console.error(`missing tables: ${missing}; this role cannot create them from tables.sql: ${err.message}`);
+    process.exit(1);
+  }
+}
+
 const tables = await readFile(new URL("tables.sql", import.meta.url), "utf8");
+const authority = process.env.NATS_CA; // without it, the client trusts the public authorities
 // By default the client needs six minutes to notice a silent server, and stops reconnecting after ten attempts.
 // Without waitOnFirstConnect it also forgets each server that is down at the start, and cannot fall back on it later.
 // A user and a password in the URL do not count here: they are options of their own, user and pass.
@@ -223,6 +242,7 @@ const nc = await connect({
   servers: process.env.NATS_URL?.split(","),
   user: process.env.NATS_USER,
   pass: process.env.NATS_PASSWORD,
+  tls: authority ? { ca: await readFile(authority, "utf8") } : undefined,
   pingInterval: 3000,
   timeout: 2000,
   maxReconnectAttempts: -1,
@@ -235,7 +255,7 @@ while (!stop.signal.aborted && !nc.isClosed()) {
   try {
     await withDatabase(async (db) => {
       // Only once: a table that is dropped later must not come back empty.
-      if (!hasTables) await db.query(tables);
+      if (!hasTables) await ensureTables(db, tables);
       hasTables = true;
       await consume(db, nc, stop.signal);
     });

@@ -3,16 +3,16 @@
     pip install "nats-py>=2.15" "psycopg[binary]"
     DATABASE_URL=postgres://db1,db2/... NATS_URL=nats://n1,nats://n2,nats://n3 python shipping.py
 
-If NATS needs a login, set NATS_USER and NATS_PASSWORD. The permissions of docs/production.md suffice, with CONSUMER as the
-name. docs/any-language.md explains each step of the program.
+If NATS needs a login, set NATS_USER and NATS_PASSWORD, and for a private authority NATS_CA. With CONSUMER and STREAM, the
+role and the NATS user of docs/production.md suffice. docs/any-language.md has that command, and explains each step.
 
 Each event takes effect once, although it can be delivered twice: the transaction of the effect also inserts the event's
 id into processed_events, and the message is acked after the commit. Only one message is in flight, which keeps the order.
 If the program dies before the commit, nothing has changed, and the event is delivered again. If it dies after the commit,
 the next delivery finds the id and is only acked.
 
-The program creates the tables of tables.sql. It waits for both servers and reconnects to them for ever, and
-recreates its JetStream consumer if that is deleted.
+The program creates the tables of tables.sql, or expects them if its role may not create tables. It waits for both servers
+and reconnects to them for ever, and recreates its JetStream consumer if that is deleted.
 
 A failing event is retried each second and blocks those after it, until the cause is fixed or, if you set ATTEMPTS, until
 that delivery. An unreadable event moves to inbox_dead at once. The program serves `relay inbox retry` and `redeliver`.
@@ -23,6 +23,7 @@ import json
 import math
 import os
 import signal
+import ssl
 import time
 from importlib.metadata import version
 from pathlib import Path
@@ -34,13 +35,14 @@ from nats.aio.msg import Msg
 from nats.js import JetStreamContext
 from nats.js.api import AckPolicy, ConsumerConfig, ConsumerInfo
 from nats.js.errors import NotFoundError
-from psycopg.errors import ReadOnlySqlTransaction
+from psycopg.errors import InsufficientPrivilege, InvalidSchemaName, ReadOnlySqlTransaction
 from psycopg.types.json import Jsonb
 
-CONSUMER = "shipping-python"
+CONSUMER = os.environ.get("CONSUMER", "shipping-python")
 STREAM = os.environ.get("STREAM", "OUTBOX")
 ATTEMPTS = float(os.environ.get("ATTEMPTS", math.inf))
 TABLES = Path(__file__).with_name("tables.sql").read_bytes()
+USED_TABLES = ["shipments", "processed_events", "inbox_dead", "inbox_horizons"]
 CLAIM = "INSERT INTO processed_events (consumer, event_id) VALUES (%s, %s) ON CONFLICT DO NOTHING"
 
 
@@ -194,6 +196,23 @@ async def connect_database() -> psycopg.AsyncConnection:
     )
 
 
+async def ensure_tables(db: psycopg.AsyncConnection) -> None:
+    """Create the tables. PostgreSQL refuses that to a role that may create none, even if a migration has created them."""
+    try:
+        await db.execute(TABLES)
+    except (InsufficientPrivilege, InvalidSchemaName) as err:  # the second: the role may use no schema of its search_path
+        found = await db.execute("SELECT name FROM unnest(%s::text[]) name WHERE to_regclass(name) IS NULL", (USED_TABLES,))
+        missing = ", ".join(name for (name,) in await found.fetchall())
+        if missing:
+            raise SystemExit(f"missing tables: {missing}; this role cannot create them from tables.sql: {err}") from err
+
+
+def private_authority() -> ssl.SSLContext | None:
+    """Trust the certificates in NATS_CA. Without that file, the client trusts the system's authorities."""
+    path = os.environ.get("NATS_CA")
+    return ssl.create_default_context(cafile=path) if path else None
+
+
 def check_client() -> None:
     """Refuse a client that drops all headers of a message, including the event's id, if one of them is not ASCII."""
     installed = version("nats-py")
@@ -209,6 +228,7 @@ async def main() -> None:
         servers,
         user=os.environ.get("NATS_USER"),
         password=os.environ.get("NATS_PASSWORD"),
+        tls=private_authority(),
         ping_interval=3,
         max_reconnect_attempts=-1,
     )
@@ -222,7 +242,7 @@ async def main() -> None:
         try:
             async with await connect_database() as db:
                 if not has_tables:  # only once: a table that is dropped later must not come back empty
-                    await db.execute(TABLES)
+                    await ensure_tables(db)
                     has_tables = True
                 await consume(db, js, events, stop)
         except (psycopg.Error, nats.errors.Error) as err:

@@ -149,10 +149,10 @@ func (s *site) startConsumers() {
 	s.consumers = []string{manualsConsumer}
 	s.awaitEffects()
 
-	if os.Getenv(pythonEnv) != "" {
+	if os.Getenv(sandbox.PythonEnv) != "" {
 		s.startExample("shipping-python", python(t), s.url("shipping"))
 	}
-	if os.Getenv(nodeEnv) != "" {
+	if os.Getenv(sandbox.NodeModulesEnv) != "" {
 		s.startExample("shipping-typescript", typescript(t), s.primary.URL("shipping")+" "+s.standby.URL("shipping"))
 	}
 }

@@ -18,6 +18,8 @@
 //	RELAY_TEST_MAJORS         for tests that run once per major version, for example 14,17,18 (default: the shared one)
 //	RELAY_TEST_NATS_SERVERS   older nats-server executables, separated as in PATH, for tests that run once per version
 //	RELAY_TEST_NATS_HOST      a program that calls [Main], to run NATS processes and the shared server without the race detector
+//	RELAY_TEST_PYTHON         the interpreter that has the packages of the examples in Python
+//	RELAY_TEST_NODE_MODULES   the folder node_modules that has the packages of the examples in TypeScript
 //	RELAY_TEST_RUN            which tests run: quick (the default), long, race or full; see [Long], [Raced] and [Full]
 //	RELAY_TEST_LONG           1 is the same as RELAY_TEST_RUN=full
 package sandbox

@@ -28,18 +28,30 @@ func ChecklistUsers(t testing.TB, checklist string) string {
 // feature flags turned on.
 func NATSWithPermissions(t testing.TB, checklist string, features ...string) *NATS {
 	t.Helper()
+	return natsWithPermissions(t, NATSConfig{}, checklist, features)
+}
+
+// EncryptedNATSWithPermissions is like [NATSWithPermissions], but the server demands TLS, with a file of [WriteKeyPair].
+// An empty name leaves TLS off.
+func EncryptedNATSWithPermissions(t testing.TB, checklist, tlsFile string) *NATS {
+	t.Helper()
+	return natsWithPermissions(t, NATSConfig{TLSFile: tlsFile}, checklist, nil)
+}
+
+func natsWithPermissions(t testing.TB, cfg NATSConfig, checklist string, features []string) *NATS {
+	t.Helper()
 	var parsed server.Options
 	if err := parsed.ProcessConfigString("authorization: {" + ChecklistUsers(t, checklist) + "}"); err != nil {
 		t.Fatal(err)
 	}
-	configure := func(o *server.Options) {
+	cfg.Configure = func(o *server.Options) {
 		o.Users = parsed.Users
 		o.FeatureFlags = map[string]bool{}
 		for _, feature := range features {
 			o.FeatureFlags[feature] = true
 		}
 	}
-	broker, err := StartNATS(t.Context(), NATSConfig{Configure: configure})
+	broker, err := StartNATS(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
