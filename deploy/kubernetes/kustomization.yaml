@@ -22,5 +22,10 @@ configMapGenerator:
       # Recreate the slot after a failover; relay doctor says whether that would work: docs/high-availability.md
       # - RELAY_ON_SLOT_LOST=repair
       # - NATS_CA=/etc/relay/ca.crt
+      # A NATS user with a password, as in docs/production.md. It also needs the patch below.
+      # - NATS_USER=relay
+      # - NATS_PASSWORD_FILE=/etc/relay/nats-password
+# For any NATS login but a credentials file:
+# patches: [{path: parts/no-creds.yaml}]
 replacements:
   - path: parts/inherit.yaml

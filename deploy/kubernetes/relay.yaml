@@ -70,8 +70,8 @@ spec:
             - name: NATS_URL
               valueFrom:
                 secretKeyRef: {name: relay, key: nats-url}
-            # Instead of credentials, a user has NATS_USER and NATS_PASSWORD_FILE, and a token has NATS_TOKEN_FILE. Each key
-            # of the Secret is a file in /etc/relay. relay rereads it for each connection: a new secret needs no restart.
+            # kustomization.yaml can replace this login with a password, or with a token in NATS_TOKEN_FILE. Each key of
+            # the Secret is a file in /etc/relay. relay rereads it for each connection: a new secret needs no restart.
             - name: NATS_CREDS
               value: /etc/relay/nats.creds
           ports:

@@ -11,5 +11,6 @@ stringData:
   pgpass: "*:*:shop:relay:CHANGE-ME"
   # For a private CA add a key ca.crt, and name /etc/relay/ca.crt in sslrootcert or NATS_CA.
   nats-url: tls://nats.example:4222
+  # For a NATS user with a password, docs/deploying.md has the keys.
   nats.creds: |
     (the file that nsc generate creds prints)

@@ -10,5 +10,6 @@ stringData:
   inbox-url: postgres://inbox_watcher@postgres.example:5432/shipping?sslmode=verify-full&sslrootcert=system&passfile=/etc/relay/pgpass
   pgpass: "*:*:shipping:inbox_watcher:CHANGE-ME"
   nats-url: tls://nats.example:4222
+  # For a NATS user with a password, docs/deploying.md has the keys.
   nats.creds: |
     (the file that nsc generate creds prints)

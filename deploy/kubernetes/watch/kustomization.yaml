@@ -14,3 +14,15 @@ images:
   - name: relay
     newName: ghcr.io/relay/relay
     newTag: "CHANGE-ME" # such as v1.2.3; keep the quotes, or YAML may take a commit for a number
+# The watcher's settings. A change restarts it.
+configMapGenerator:
+  - name: relay-watch
+    literals:
+      # - NATS_CA=/etc/relay/ca.crt
+      # A NATS user with a password, as in docs/production.md. It also needs the patch below.
+      # - NATS_USER=watcher
+      # - NATS_PASSWORD_FILE=/etc/relay/nats-password
+      # For a service that does not use package inbox:
+      # - RELAY_STREAM=OUTBOX
+# For any NATS login but a credentials file:
+# patches: [{path: no-creds.yaml}]

@@ -30,6 +30,8 @@ spec:
         - name: watch
           image: relay:local
           args: [inbox, watch]
+          envFrom:
+            - configMapRef: {name: relay-watch, optional: true}
           env:
             - name: RELAY_INBOX_WATCH_LISTEN
               value: ":9474"
@@ -41,7 +43,7 @@ spec:
             - name: NATS_URL
               valueFrom:
                 secretKeyRef: {name: relay-watch-shipping, key: nats-url}
-            # Instead of credentials, a user has NATS_USER and NATS_PASSWORD_FILE. Each key of the Secret is a file in /etc/relay.
+            # kustomization.yaml can replace this login with a password. Each key of the Secret is a file in /etc/relay.
             - name: NATS_CREDS
               value: /etc/relay/nats.creds
           ports:
