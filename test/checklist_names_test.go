@@ -17,6 +17,7 @@ import (
 )
 
 // Two producers paste the checklist on the same servers, each with its own names. The second has partitions.
+// Both then go on to docs/deploying.md and to the examples in other languages, which saves those a cluster of their own.
 func TestChecklistWithOwnNames(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -34,6 +35,11 @@ func TestChecklistWithOwnNames(t *testing.T) {
 	}
 	booking.prune()
 	booking.failLastGrant()
+
+	booking.moveToKubernetes()
+	billing.moveToSystemd()
+	t.Run("python", func(t *testing.T) { booking.within(t).runExamples("Python", pythonExamples(t)) })
+	t.Run("typescript", func(t *testing.T) { billing.within(t).runExamples("TypeScript", typescriptExamples(t)) })
 }
 
 // failLastGrant shows that the owner changes only together with the grants. An application that has owned the table
@@ -55,8 +61,14 @@ func (m *team) failLastGrant() {
 func (m *team) check() {
 	m.t.Helper()
 	m.awaitLog(m.start(m.asRelay(), "relay inbox watch"), "checked: no effect is lost")
-	says(m.t, "step 8", m.paste(m.asRelay(), m.pageBlock("relay doctor")), " ok: the relay can run\n")
+	m.takeStep8()
 	says(m.t, "verify", m.paste(m.asRelay(), `relay verify --inbox-url "$CONSUMER_DATABASE_URL"`), "1  handled")
+}
+
+// takeStep8 expects no warning, so the leader must have the checklist's flags.
+func (m *team) takeStep8() {
+	m.t.Helper()
+	says(m.t, "step 8", m.paste(m.asRelay(), m.pageBlock("relay doctor")), " ok: the relay can run\n")
 }
 
 // repeatSteps pastes the blocks again after step 5's variables. An insert is open, so none may need to lock the table.
@@ -80,11 +92,8 @@ func (m *team) repeatSteps() {
 // loseSlot commits an event that only the automatic repair can send.
 func (m *team) loseSlot() {
 	m.t.Helper()
-	for _, relay := range m.relays {
-		m.interrupt(relay)
-	}
-	m.awaitTrue("$DATABASE", "SELECT NOT active FROM pg_replication_slots WHERE slot_name = '$RELAY_SLOT'")
-	m.sql("administrator", "$DATABASE", "SELECT pg_drop_replication_slot('$RELAY_SLOT')")
+	m.stopRelays()
+	m.dropSlot()
 	m.emit()
 	m.startRelays()
 	m.awaitHandled()

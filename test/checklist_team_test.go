@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -70,6 +71,15 @@ func (s *tlsSite) newTeam(name string) *team {
 	m.createDatabase("$DATABASE", "$SCHEMA", "$APP_ROLE")
 	m.createDatabase("$CONSUMER_DATABASE", "$CONSUMER_SCHEMA", "$CONSUMER_ROLE")
 	return m
+}
+
+// within returns the team for a subtest, which fails, and ends its processes, on its own.
+func (m *team) within(t *testing.T) *team {
+	site := *m.tlsSite
+	site.terminal = &terminal{guide: &guide{t: t, env: m.env}, dir: m.dir}
+	sub := *m
+	sub.tlsSite = &site
+	return &sub
 }
 
 // assign changes the value that a script gives to a variable.
@@ -154,6 +164,19 @@ func (m *team) startRelays() {
 	standby := m.start(m.asRelay()+"\nRELAY_LISTEN="+m.freeAddr(), "relay run")
 	m.awaitLog(standby, "standing by")
 	m.relays = []*sandbox.Process{standby, leader}
+}
+
+func (m *team) stopRelays() {
+	m.t.Helper()
+	for _, relay := range m.relays {
+		m.interrupt(relay)
+	}
+	m.awaitTrue("$DATABASE", "SELECT NOT active FROM pg_replication_slots WHERE slot_name = '$RELAY_SLOT'")
+}
+
+func (m *team) dropSlot() {
+	m.t.Helper()
+	m.sql("administrator", "$DATABASE", "SELECT pg_drop_replication_slot('$RELAY_SLOT')")
 }
 
 func (m *team) startService() {
