@@ -52,6 +52,9 @@ var errNoConsumers = errors.New("no consumer can be created")
 // on the stream's leader.
 func (r *Reader) readAcrossLeaf(ctx context.Context, q query) (Message, error) {
 	patience := askEvery
+	if q.once {
+		patience = apiTimeout
+	}
 	for began := time.Now(); time.Since(began) < apiTimeout; {
 		now := r.Stream
 		if now.Replicas > 1 { // find out which server leads, and where the stream ends there
@@ -61,7 +64,7 @@ func (r *Reader) readAcrossLeaf(ctx context.Context, q query) (Message, error) {
 			}
 		}
 		m, host, err := r.peek(ctx, q, patience)
-		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil && !q.once {
 			patience *= 2 // the cluster has dropped a request, or the consumer's server is slow
 			continue
 		}

@@ -30,9 +30,12 @@ type search struct {
 
 // searched is how far the search for one filter has come.
 type searched struct {
-	from     uint64 // no earlier message of the filter waits
-	found    bool   // a message of the filter was at from
-	timeouts int    // of long searches, in a row
+	from  uint64 // no earlier message of the filter waits
+	found bool   // a message of the filter was at from
+
+	// A search from there has had no answer: the last failure, and the time before which it is not repeated.
+	timeout error
+	retryAt time.Time
 }
 
 // streamEnd identifies the last message of a stream. A stream that has gone back, or was recreated, uses the same
@@ -71,7 +74,7 @@ func (s *Searches) keepOnly(present []Consumer) {
 	s.byConsumer = kept
 }
 
-// complete adds its oldest message to a consumer that is behind. intact has the answers of stillHas in this look.
+// complete adds its oldest message to a consumer that is behind. intact has the answers of continues in this look.
 func (s *Searches) complete(ctx context.Context, r *Reader, c *Consumer, intact map[streamEnd]bool) error {
 	if c.Unavailable {
 		return nil
@@ -85,7 +88,7 @@ func (s *Searches) complete(ctx context.Context, r *Reader, c *Consumer, intact 
 		// an empty backlog vouches only for the messages that the previous look had seen already.
 		present.caughtUp = min(earlier.end.sequence, present.end.sequence)
 	case present.follows(earlier):
-		same, err := r.stillHas(ctx, earlier.end, intact)
+		same, err := r.continues(ctx, earlier.end, intact)
 		if err != nil {
 			return err
 		}
@@ -135,20 +138,21 @@ func (s *search) follows(earlier *search) bool {
 	return s.terms == earlier.terms && s.floor >= earlier.floor
 }
 
-// stillHas reports whether the stream still has the message that was once its last. If that was merely removed, the
-// answer is no, too, since nothing then shows that the stream is the same. known saves repeated requests.
-func (r *Reader) stillHas(ctx context.Context, end streamEnd, known map[streamEnd]bool) (bool, error) {
+// continues reports whether the stream is still the one that once had this end. A last message that was removed since
+// does not speak against that, because a work queue removes each. known saves repeated requests.
+func (r *Reader) continues(ctx context.Context, end streamEnd, known map[streamEnd]bool) (bool, error) {
 	if r.Stream.LastSeq <= end.sequence || end.sequence == 0 {
 		return r.Stream.LastSeq == end.sequence && r.Stream.LastTime.Equal(end.storedAt), nil
 	}
-	if has, asked := known[end]; asked {
-		return has, nil
+	if same, asked := known[end]; asked {
+		return same, nil
 	}
 	m, err := r.At(ctx, end.sequence)
-	if err != nil && !errors.Is(err, ErrNoMessage) {
+	removed := errors.Is(err, ErrNoMessage)
+	if err != nil && !removed {
 		return false, err
 	}
-	known[end] = m.StoredAt.Equal(end.storedAt)
+	known[end] = removed || m.StoredAt.Equal(end.storedAt)
 	return known[end], nil
 }
 
@@ -189,33 +193,23 @@ func (s *search) first(ctx context.Context, r *Reader) (first Message, err error
 
 func (c *searched) skipThrough(sequence uint64) {
 	if c.from <= sequence {
-		c.from = sequence + 1
-		c.found = false
+		*c = searched{from: sequence + 1}
 	}
 }
 
-// maxTimeouts is how often a long search is tried. The first timeout can have another cause, such as an election.
-const maxTimeouts = 2
-
 // next returns the first message on r's subjects from the cursor on, or the zero Message, and moves the cursor to it.
-// A message that was found before is read again, which takes no search, and shows whether it has been removed.
+// A message that was found before is read again by its sequence, which shows whether it has been removed.
 func (c *searched) next(ctx context.Context, r *Reader) (Message, error) {
-	long := !c.found && r.Stream.bytesFrom(c.from) > longSearchBytes
-	q := query{Seq: c.from, Next: r.Subjects, once: long}
-	if c.timeouts >= maxTimeouts {
-		// The search outlasts every request, so each look would stall the writers in vain. The server finds the
-		// filter's last message without a search, and that has waited at most as long as the oldest.
-		q = query{Last: r.Subjects}
+	if c.found {
+		m, err := r.At(ctx, c.from)
+		if !errors.Is(err, ErrNoMessage) {
+			return m, err
+		}
+		c.skipThrough(c.from)
 	}
-	m, err := r.get(ctx, q)
-	if long && errors.Is(err, context.DeadlineExceeded) {
-		c.timeouts++
-	}
+	m, err := c.search(ctx, r)
 	if err != nil && !errors.Is(err, ErrNoMessage) {
 		return Message{}, err
-	}
-	if m.Sequence < c.from {
-		m = Message{}
 	}
 	// The next look can only check that the stream is the same up to its present end, so the cursor stops there.
 	*c = searched{from: r.Stream.LastSeq + 1}
@@ -223,6 +217,27 @@ func (c *searched) next(ctx context.Context, r *Reader) (Message, error) {
 		*c = searched{from: m.Sequence, found: true}
 	}
 	return m, nil
+}
+
+// searchPause is how long a search rests that has twice had no answer. The first timeout can be an election's.
+const searchPause = 5 * time.Minute
+
+// search asks the server for the first message on r's subjects from the cursor on. A search that outlasts its request
+// would stall the writers in vain at each look, so it pauses, and the consumers stay unknown meanwhile.
+func (c *searched) search(ctx context.Context, r *Reader) (Message, error) {
+	if time.Now().Before(c.retryAt) {
+		return Message{}, c.timeout
+	}
+	long := r.Subjects != ">" && r.Stream.bytesFrom(c.from) > longSearchBytes
+	m, err := r.get(ctx, query{Seq: c.from, Next: r.Subjects, once: long})
+	if !long || !errors.Is(err, context.DeadlineExceeded) {
+		return m, err
+	}
+	if c.timeout != nil {
+		c.retryAt = time.Now().Add(searchPause)
+	}
+	c.timeout = err
+	return Message{}, err
 }
 
 // longSearchBytes is a stretch that a server can take longer than askEvery to search.

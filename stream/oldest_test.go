@@ -369,7 +369,7 @@ func TestSearchesForgetADeletedConsumer(t *testing.T) {
 }
 
 // A proxy withholds the search, as if the server were still at work when the look runs out of time.
-func TestSearchThatOutlastsItsRequestIsGivenUp(t *testing.T) {
+func TestSearchThatOutlastsItsRequestPauses(t *testing.T) {
 	t.Parallel()
 	s := newBacklogScene(t, "rare")
 	for range 20 {
@@ -377,7 +377,7 @@ func TestSearchThatOutlastsItsRequestIsGivenUp(t *testing.T) {
 		s.check(err)
 		s.subjects = append(s.subjects, "other")
 	}
-	newest := s.publish("rare", 2) + 1
+	oldest := s.publish("rare", 2)
 	s.awaitBacklog(2)
 
 	proxy, err := sandbox.StartProxy(t.Context(), s.server.Addr().String())
@@ -395,7 +395,8 @@ func TestSearchThatOutlastsItsRequestIsGivenUp(t *testing.T) {
 	r.Conn = dial(t, ConnConfig{URL: proxy.Addr()})
 	consumer := s.listed(r)
 	s.viewer.searches.keepOnly(nil)
-	for range maxTimeouts {
+	const tries = 2
+	for range tries {
 		ctx, cancel := context.WithTimeout(t.Context(), askEvery*3/2) // long enough for a repetition
 		err := s.viewer.searches.complete(ctx, r, consumer, map[streamEnd]bool{})
 		cancel()
@@ -403,12 +404,46 @@ func TestSearchThatOutlastsItsRequestIsGivenUp(t *testing.T) {
 			t.Fatalf("a look without an answer: %v", err)
 		}
 	}
-	for range 2 {
-		all, err := s.viewer.searches.Consumers(t.Context(), r)
-		s.check(err)
-		s.expectOldest(all[0], newest)
+	// Any other message would give too short a wait, and so end an alert.
+	if all, err := s.viewer.searches.Consumers(t.Context(), r); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("during the pause: %v, %v", all, err)
 	}
-	if got := searches.Load(); got != maxTimeouts {
-		t.Errorf("the server was asked %d times for the search, want %d", got, maxTimeouts)
+	if got := searches.Load(); got != tries {
+		t.Errorf("the server was asked %d times for the search, want %d", got, tries)
+	}
+
+	s.ack() // the floor passes the stretch, which ends the pause
+	s.expect(1, oldest+1)
+}
+
+// A work queue or an interest stream has usually removed the last message of one look by the next.
+func TestSearchOutlastsTheRemovalOfTheStreamsEnd(t *testing.T) {
+	t.Parallel()
+	s := newBacklogScene(t, "rare")
+	s.publish("other", 50)
+	slow := s.publish("rare", 1)
+	end := s.publish("other", 1)
+	s.expect(1, slow)
+	s.requests()
+	s.check(s.stream().DeleteMsg(t.Context(), uint64(end)))
+	s.publish("other", 1)
+	s.expect(1, slow)
+	if got := s.passed(); got != 0 {
+		t.Errorf("the server has passed %d messages again", got)
+	}
+}
+
+// Across a leaf node, a request with a filter is a consumer with that filter, whose backlog the server counts.
+func TestFoundMessageIsReadAgainWithoutAFilter(t *testing.T) {
+	t.Parallel()
+	s := newBacklogScene(t, "rare")
+	slow := s.publish("rare", 1)
+	s.expect(1, slow)
+	s.requests()
+	s.expect(1, slow)
+	for _, q := range s.requests() {
+		if q.Next != "" {
+			t.Errorf("the second look has asked %+v", q)
+		}
 	}
 }
