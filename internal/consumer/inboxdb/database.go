@@ -43,7 +43,7 @@ type Database struct {
 	prepares     bool            // the connections rely on prepared statements
 	firstServer  time.Time       // the primary at the start; see failover.go
 	settings     sessionSettings // at the start; see settings.go
-	asynchronous bool            // synchronous_commit was off at the start; see durable.go
+	asynchronous bool            // the log has said that synchronous_commit is off; see durable.go
 
 	restores atomic.Bool // each transaction begins by restoring the settings
 	flights  flights

@@ -1,17 +1,18 @@
 package inboxdb
 
-import "github.com/jackc/pgx/v5"
-
 // With synchronous_commit = off, PostgreSQL reports a commit before it is on disk. A crash then takes the commit back,
 // while JetStream keeps the ack that has followed it (I16).
 const (
 	commitsAsynchronously = `current_setting('synchronous_commit') = 'off'`
 
-	// The condition keeps a stronger setting that an administrator has chosen since the start.
-	durableCommitSet = `SELECT set_config('synchronous_commit', 'local', true) WHERE ` + commitsAsynchronously
+	// durableCommit makes a transaction's commit wait for the disk, unless a later SET LOCAL overrides that. Each
+	// transaction needs it, because the sessions of a pool or a pooler can differ. It sets any other value to itself,
+	// so that a reload of the server's configuration cannot turn it off before the commit.
+	durableCommit = `set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'local'), true)`
 )
 
-// noteCommitMode records what Inspect has found. It logs only once, although Inspect is repeated after an outage.
+// noteCommitMode logs if Inspect has found the setting off. It does so only once, although Inspect is repeated after
+// an outage.
 func (d *Database) noteCommitMode(asynchronous bool) {
 	if !asynchronous || d.asynchronous {
 		return
@@ -19,12 +20,4 @@ func (d *Database) noteCommitMode(asynchronous bool) {
 	d.asynchronous = true
 	d.log.Info("synchronous_commit is off, so the consumer raises it to local in its transactions: " +
 		"otherwise a crash of PostgreSQL would lose events that are acked")
-}
-
-// queueDurableCommit adds the statement that makes a transaction's commit wait for the disk, if Inspect has found that
-// it would not. A later SET LOCAL in the transaction overrides that.
-func (d *Database) queueDurableCommit(statements *pgx.Batch) {
-	if d.asynchronous {
-		statements.Queue(durableCommitSet)
-	}
 }

@@ -16,7 +16,7 @@ type Mark struct{ Scope, Identity, Replica int32 }
 
 const (
 	markTransaction = `SELECT ` + serverColumns + `,
-		pg_advisory_xact_lock_shared($1::int, $3::int), pg_advisory_xact_lock_shared($2::int, $3::int)`
+		pg_advisory_xact_lock_shared($1::int, $3::int), pg_advisory_xact_lock_shared($2::int, $3::int), ` + durableCommit
 
 	idleLimitSet = `SELECT set_config('idle_in_transaction_session_timeout', $1, true)`
 )
@@ -35,7 +35,6 @@ func LimitIdle(statements *pgx.Batch, limit time.Duration) {
 func (d *Database) DoMarked(ctx context.Context, mark Mark, statements *pgx.Batch, do func(pgx.Tx) error) error {
 	beginning, f := d.flights.start(ctx)
 	opening := d.marking(f, mark)
-	d.queueDurableCommit(opening)
 	opening.QueuedQueries = append(opening.QueuedQueries, statements.QueuedQueries...)
 	db := d.restored(d.db)
 	opened := false // the opening statements have succeeded, so a later error may be the handler's
@@ -64,11 +63,12 @@ func (d *Database) DoMarked(ctx context.Context, mark Mark, statements *pgx.Batc
 	return err
 }
 
-// marking returns the statement that sets a transaction's mark, and stores in f which server it runs on.
+// marking returns the statement that sets a transaction's mark and its commit mode, and stores in f which server it
+// runs on.
 func (d *Database) marking(f *flight, mark Mark) *pgx.Batch {
 	b := &pgx.Batch{}
 	b.Queue(markTransaction, mark.Scope, mark.Identity, mark.Replica).QueryRow(func(row pgx.Row) error {
-		server, err := scanServer(row, nil, nil)
+		server, err := scanServer(row, nil, nil, nil)
 		d.flights.update(func() { f.server = server })
 		return err
 	})
