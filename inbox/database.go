@@ -29,6 +29,8 @@ const (
 		FROM unnest('{inbox_held,inbox_expired,inbox_consumers,inbox_horizons,inbox_replicas}'::text[]) t,
 			unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) p`
 	probeHistory = `SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('inbox_consumers') AND attname = 'history')`
+	probeRenewal = `SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'processed_events'::regclass AND attname = 'processed_at'
+		AND has_column_privilege(attrelid, attnum, 'UPDATE'))`
 )
 
 // checkDatabase refuses a database in which every event would fail, and be dead after some attempts. It waits for one
@@ -85,8 +87,8 @@ func (s *service) runProbes(ctx context.Context, tx pgx.Tx) error {
 	if _, err := tx.Exec(ctx, probe); err != nil {
 		return err
 	}
-	const query = `SELECT (` + probeExtension + `), (` + probeHistory + `)`
-	err := tx.QueryRow(ctx, query, inboxdb.Unprepared).Scan(&s.extended, &s.keepsHistory)
+	const query = `SELECT (` + probeExtension + `), (` + probeHistory + `), (` + probeRenewal + `)`
+	err := tx.QueryRow(ctx, query, inboxdb.Unprepared).Scan(&s.extended, &s.keepsHistory, &s.mayRenew)
 	s.keepsHistory = s.keepsHistory && s.extended
 	return err
 }

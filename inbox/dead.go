@@ -106,6 +106,7 @@ func (w *workers) moveToDead(ctx context.Context, d *delivery, id, reason string
 	outcome := Duplicate
 	opening := &pgx.Batch{}
 	claimed := w.queueClaim(opening, []*delivery{toClaim})
+	w.queueRenewal(opening, []*delivery{d})
 	w.queueRelease(opening, []*delivery{d})
 	err := w.transact(ctx, opening, func(tx pgx.Tx) error {
 		fresh, err := claimed.fresh(ctx, tx)

@@ -72,7 +72,7 @@
 // # Retention
 //
 // processed_events grows by a row for each event, and inbox_sequences by a row for each aggregate with numbered events.
-// [Prune] deletes the rows whose events cannot be delivered again. Rows of inbox_dead stay until somebody calls [Retry]
-// or [Discard]. On a terminal, relay inbox dead lists them, relay inbox retry has the running service handle them, and
-// relay inbox discard discards them.
+// [Prune] deletes the rows whose events cannot be delivered again. A repair's copy of an event restarts the age of its
+// row. Rows of inbox_dead stay until somebody calls [Retry] or [Discard]. On a terminal, relay inbox dead lists them,
+// relay inbox retry has the running service handle them, and relay inbox discard discards them.
 package inbox

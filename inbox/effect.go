@@ -59,10 +59,11 @@ func (w *workers) effects(ctx context.Context, batch []*delivery) error {
 func needsGuard(batch []*delivery) bool { return len(batch) > 1 }
 
 // queueOpening adds the statements with which the transaction of a batch begins, in one round trip. They claim the
-// events, ask which aggregates are held, and delete the events' rows in inbox_held and their crash notes in inbox_dead.
-// Both results are filled in when the statements run.
+// events, renew the claims of a repair's copies, ask which aggregates are held, and delete the events' rows in
+// inbox_held and their crash notes in inbox_dead. Both results are filled in when the statements run.
 func (w *workers) queueOpening(opening *pgx.Batch, batch []*delivery) (claimed *claims, held heldError) {
 	claimed = w.queueClaim(opening, batch)
+	w.queueRenewal(opening, batch)
 	held = w.queueHeldCheck(opening, batch)
 	w.queueRelease(opening, batch)
 	if ids := suspectIDs(batch); len(ids) > 0 {

@@ -45,7 +45,7 @@ func (m *consumerWorld) idleService(cfg Config) *service {
 	cfg = cfg.withDefaults()
 	s := &service{
 		Config: cfg, replica: 1, db: database(m.t, cfg.DB, cfg.Log), extended: true, keepsHistory: true,
-		gate: newGate(cfg.MaxPause), slots: make(chan struct{}, cfg.Concurrency),
+		mayRenew: true, gate: newGate(cfg.MaxPause), slots: make(chan struct{}, cfg.Concurrency),
 	}
 	m.t.Cleanup(s.repeats.flush)
 	return s

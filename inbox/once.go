@@ -22,6 +22,11 @@ const claim = `INSERT INTO processed_events (consumer, event_id) VALUES ($1, $2)
 // If synchronous_commit is off, run SET LOCAL synchronous_commit = local in the transaction, or a crash of PostgreSQL
 // can lose an effect after its ack.
 //
+// Once sees no header, so it does not renew the id of a repair's copy, as [Run] does. If you prune ids, run this in the
+// transaction when Once returns false for a message with the header Relay-Repaired:
+//
+//	UPDATE processed_events SET processed_at = now() WHERE consumer = $1 AND event_id = $2
+//
 // While another transaction processes the same event, Once waits for its end. Under REPEATABLE READ and SERIALIZABLE
 // the server may refuse instead (SQLSTATE 40001): roll back and try again.
 func Once(

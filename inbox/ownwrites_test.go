@@ -105,6 +105,11 @@ func ownWrites() map[string]ownWrite {
 		m.leaveBehind(ErrPermanent)
 		m.must(AskRetry(m.t.Context(), m.pool, m.name, "e0"))
 	}
+	behindACopy := func(m *consumerWorld) {
+		m.oldClaims("copy")
+		m.publishRepaired(m.message("copy", "a0", 0))
+		published(m)
+	}
 	return map[string]ownWrite{
 		"claim":                       {"INSERT ON processed_events", published, false, nil},
 		"number":                      {"INSERT ON inbox_sequences", published, false, nil},
@@ -121,6 +126,7 @@ func ownWrites() map[string]ownWrite {
 		"taking of a request":         {"UPDATE OF attempts ON inbox_dead", requested, true, nil},
 		"deletion of a dead letter":   {"DELETE ON inbox_dead", requested, true, nil},
 		"renewal of a claim":          {"UPDATE ON processed_events", requested, true, nil},
+		"renewal by a copy":           {"UPDATE ON processed_events", behindACopy, false, nil},
 		"reason of a failed retry":    {"UPDATE OF reason ON inbox_dead", requested, true, passing},
 		"heartbeat":                   {"INSERT ON inbox_replicas", held, true, nil},
 	}

@@ -29,6 +29,7 @@ type service struct {
 	db           *inboxdb.Database
 	extended     bool // the database has all tables of DDL, not only the first three
 	keepsHistory bool // inbox_consumers has the column history
+	mayRenew     bool // this role may update processed_at; see renew.go
 
 	gate     *gate
 	slots    chan struct{}  // one for each batch or retry in work
@@ -103,14 +104,18 @@ func runService(ctx context.Context, cfg Config, served *served) error {
 	return s.serve(ctx)
 }
 
+// consumers returns Consumer, or else Partitions.
+func (cfg Config) consumers() []jetstream.Consumer {
+	if cfg.Consumer != nil {
+		return []jetstream.Consumer{cfg.Consumer}
+	}
+	return cfg.Partitions
+}
+
 // openSources fills s.sources with Consumer, or with Partitions, and the present state of each. It refuses a consumer
 // that is not safe to use.
 func (s *service) openSources(ctx context.Context) error {
-	consumers := s.Partitions
-	if s.Config.Consumer != nil {
-		consumers = []jetstream.Consumer{s.Config.Consumer}
-	}
-	for _, consumer := range consumers {
+	for _, consumer := range s.consumers() {
 		info, err := untilKnown(ctx, consumer.Info)
 		if err != nil {
 			return fmt.Errorf("ask for the consumer: %w", err)

@@ -87,15 +87,20 @@ func (s *session) findRecords(ctx context.Context, events []*delivery, found rec
 	return s.findRecords(ctx, events[half:], found)
 }
 
-// readRecords reads inbox_held before processed_events, because that is the way in which an event moves.
-func (s *session) readRecords(ctx context.Context, events []*delivery, found records) error {
-	var ids []string
+// recordIDs returns each event_id under which one of the events can be recorded.
+func recordIDs(events []*delivery) (ids []string) {
 	for _, d := range events {
 		ids = append(ids, d.recordID())
 		if d.mayCollide() {
 			ids = append(ids, inboxrow.Text(d.qualifiedID()))
 		}
 	}
+	return ids
+}
+
+// readRecords reads inbox_held before processed_events, because that is the way in which an event moves.
+func (s *session) readRecords(ctx context.Context, events []*delivery, found records) error {
+	ids := recordIDs(events)
 	statements := &pgx.Batch{}
 	claimsQuery := bareClaimsSelect
 	if s.extended {
@@ -113,6 +118,7 @@ func (s *session) readRecords(ctx context.Context, events []*delivery, found rec
 		maps.Copy(found.claims, claims)
 		return err
 	})
+	s.queueRenewal(statements, events) // a duplicate that is found here is acked without another transaction
 	return s.transact(ctx, statements, nil)
 }
 
