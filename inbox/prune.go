@@ -36,16 +36,21 @@ const (
 	pruneMargin = time.Minute // between the clocks of two servers
 
 	pruneSize   = `SELECT coalesce(pg_relation_size(to_regclass($1)), 0) / current_setting('block_size')::int`
-	pruneDelete = ` WHERE ctid >= format('(%s,0)', $1::bigint)::tid AND ctid < format('(%s,0)', $2::bigint)::tid AND consumer = $3 AND processed_at < $4`
+	pruneDelete = ` p WHERE ctid >= format('(%s,0)', $1::bigint)::tid AND ctid < format('(%s,0)', $2::bigint)::tid AND consumer = $3 AND processed_at < $4`
 	pruneTables = `SELECT to_regclass('inbox_horizons') IS NOT NULL,
 		(SELECT bool_and(has_table_privilege(to_regclass('inbox_dead'), p)) IS TRUE FROM unnest('{SELECT,UPDATE,DELETE}'::text[]) p)`
+	// A duplicate in inbox_held outlives its message, and only its id keeps it from a second effect.
+	pruneUnlessHeld = ` AND NOT EXISTS (SELECT FROM inbox_held h WHERE h.consumer = $3 AND h.event_id = p.event_id)`
+	pruneSeesHeld   = `SELECT has_table_privilege(to_regclass('inbox_held'), 'SELECT') IS TRUE`
+
 	horizonRaise = `INSERT INTO inbox_horizons AS h (consumer, pruned_before) VALUES ($1, $2)
 		ON CONFLICT (consumer) DO UPDATE SET pruned_before = greatest(h.pruned_before, excluded.pruned_before)`
 )
 
 // Prune deletes the rows of events that a consumer processed longer than OlderThan ago, and returns the number of
 // events. It uses small transactions, so consumers may run meanwhile. It also forgets the last number of an aggregate
-// without newer events; the aggregate's next event may have any number.
+// without newer events; the aggregate's next event may have any number. It keeps the id of an event that waits in
+// inbox_held, if its role may read that table.
 //
 // A row may go when its event cannot be delivered to the consumer again. A consumer that is created anew gets every
 // message that the stream still has. Other consumers get each message that JetStream has no ack for, however old it is.
@@ -57,7 +62,8 @@ const (
 //
 // If one of the first two does not hold, Prune returns ErrTooYoung. Rows for which the last one does not hold stay. A
 // publisher that stores an event twice gives it a second message, whose age counts: add to OlderThan how long after the
-// first one it can come.
+// first one it can come. A repair's copy restarts the age of its id once [Run] has handled it. Unlike [Serve], Prune
+// does not wait for that.
 func Prune(ctx context.Context, cfg PruneConfig) (deleted int64, err error) {
 	before, err := cfg.cutOff(ctx)
 	if err != nil {
@@ -66,11 +72,15 @@ func Prune(ctx context.Context, cfg PruneConfig) (deleted int64, err error) {
 	if err := cfg.prepare(ctx, before); err != nil {
 		return 0, fmt.Errorf("prune the inbox of consumer %q: %w", cfg.Name, err)
 	}
-	deleted, err = cfg.delete(ctx, "processed_events", before)
+	unlessHeld, err := cfg.heldCondition(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("prune the inbox of consumer %q: %w", cfg.Name, err)
+	}
+	deleted, err = cfg.delete(ctx, "processed_events", unlessHeld, before)
 	if err != nil {
 		return deleted, err
 	}
-	_, err = cfg.delete(ctx, "inbox_sequences", before)
+	_, err = cfg.delete(ctx, "inbox_sequences", "", before)
 	return deleted, err
 }
 
@@ -97,9 +107,21 @@ func (cfg PruneConfig) prepare(ctx context.Context, before time.Time) error {
 	})
 }
 
-// delete removes the consumer's rows that were processed before a time. It reads the table once, pruneBlocks in each
-// transaction. A table that does not exist has no blocks.
-func (cfg PruneConfig) delete(ctx context.Context, table string, before time.Time) (deleted int64, err error) {
+// heldCondition returns pruneUnlessHeld, or "" if inbox_held is missing or this role may not read it.
+func (cfg PruneConfig) heldCondition(ctx context.Context) (string, error) {
+	var seesHeld bool
+	err := pgx.BeginFunc(ctx, cfg.DB, func(tx pgx.Tx) error { return tx.QueryRow(ctx, pruneSeesHeld).Scan(&seesHeld) })
+	if err != nil || !seesHeld {
+		return "", err
+	}
+	return pruneUnlessHeld, nil
+}
+
+// delete removes the consumer's rows that were processed before a time. condition is further SQL about the row p, or
+// empty. It reads the table once, pruneBlocks in each transaction. A table that does not exist has no blocks.
+func (cfg PruneConfig) delete(
+	ctx context.Context, table, condition string, before time.Time,
+) (deleted int64, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("prune %s of consumer %q, after %d rows: %w", table, cfg.Name, deleted, err)
@@ -113,7 +135,7 @@ func (cfg PruneConfig) delete(ctx context.Context, table string, before time.Tim
 	for at := int64(0); at < blocks; at += pruneBlocks {
 		var tag pgconn.CommandTag
 		err := pgx.BeginFunc(ctx, cfg.DB, func(tx pgx.Tx) (err error) {
-			tag, err = tx.Exec(ctx, `DELETE FROM `+table+pruneDelete, at, at+pruneBlocks, cfg.Name, before)
+			tag, err = tx.Exec(ctx, `DELETE FROM `+table+pruneDelete+condition, at, at+pruneBlocks, cfg.Name, before)
 			return err
 		})
 		if err != nil {

@@ -193,3 +193,35 @@ func TestPruneWhileConsuming(t *testing.T) {
 		t.Errorf("left: %s, want %s (%v)", left, want, err)
 	}
 }
+
+// A duplicate that waits in inbox_held outlives its message. The neighbours hold events with the ids of all three.
+func TestPruneKeepsTheIDOfAHeldDuplicate(t *testing.T) {
+	t.Parallel()
+	m := openConsumerWorld(t)
+	m.oldClaims("e0", "e1", "e2")
+	m.insertHeld(m.event(1, 4))
+	deleted, err := m.prune(PruneConfig{OlderThan: 2 * time.Hour})
+	if kept := m.idsIn(Table); deleted != 2 || kept != "e1" || err != nil {
+		t.Errorf("%d ids are deleted, and %q are kept: %v", deleted, kept, err)
+	}
+
+	server := m.heldServer(Config{})
+	m.must(server.process(t.Context(), m.loadHeld(server)))
+	m.expectRows("effects", 0)
+	_, err = m.prune(PruneConfig{OlderThan: 2 * time.Hour})
+	m.must(err)
+	m.expectRows(Table, 0)
+}
+
+func TestPruneByARoleThatCannotReadHeldEvents(t *testing.T) {
+	t.Parallel()
+	m := openConsumerWorld(t)
+	m.oldClaims("e0")
+	consumer, err := m.stream.Consumer(t.Context(), m.name)
+	m.must(err)
+	db := m.poolOf(m.asRole(`ALL ON processed_events, inbox_sequences, inbox_horizons`))
+	cfg := PruneConfig{DB: db, Name: m.name, Stream: m.stream, Consumer: consumer, OlderThan: 2 * time.Hour}
+	if deleted, err := Prune(t.Context(), cfg); deleted != 1 || err != nil {
+		t.Errorf("%d ids are deleted: %v", deleted, err)
+	}
+}
