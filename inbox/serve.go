@@ -42,6 +42,7 @@ type Service struct {
 	Domain string // the JetStream domain of the stream, if the server has another one
 
 	// PruneOlderThan is the OlderThan of a [Prune] that runs at the start and about once a day. 0: nothing is pruned.
+	// Each prune first waits until the service has acked the messages that the stream has at that moment.
 	// If it is too low for the stream's max age, Serve returns ErrTooYoung instead of creating the JetStream consumer.
 	// With one that exists, Serve consumes, prunes nothing, and warns.
 	PruneOlderThan time.Duration

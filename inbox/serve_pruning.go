@@ -41,62 +41,81 @@ func runAndPrune(ctx context.Context, cfg Config, served *served, prune PruneCon
 	defer pruning.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	pruning.Go(func() { keepPruning(ctx, prune, log) })
+	p := pruner{PruneConfig: prune, consumers: cfg.consumers(), log: log}
+	pruning.Go(func() { p.keepPruning(ctx) })
 	return runService(ctx, cfg, served)
 }
 
+// pruner prunes for a replica of Serve.
+type pruner struct {
+	PruneConfig
+	consumers []jetstream.Consumer // all partitions, whichever replica serves them
+	log       *slog.Logger
+}
+
 // keepPruning prunes at once and then periodically, until ctx ends.
-func keepPruning(ctx context.Context, cfg PruneConfig, log *slog.Logger) {
+func (p pruner) keepPruning(ctx context.Context) {
 	var pause time.Duration
-	prune := pruneIfDue
+	isDue := p.noneIsRecent
 	for wait(ctx.Done(), pause) {
-		deleted, err := pruneIfSafe(ctx, cfg, prune)
+		deleted, err := p.pruneIfDue(ctx, isDue)
 		if err != nil && !errors.Is(err, context.Canceled) {
 			pause = pruneAgainAfter
-			prune = Prune // the failed prune may have raised the horizon, so that pruneIfDue would skip the next one
-			log.Warn("processed_events was not pruned, trying again", "reason", err, "pause", pause)
+			isDue = alwaysDue // the failed prune may have raised the horizon, and so would count as a recent one
+			p.log.Warn("processed_events was not pruned, trying again", "reason", err, "pause", pause)
 			continue
 		}
 		pause = pruneEvery
-		prune = pruneIfDue
+		isDue = p.noneIsRecent
 		if err == nil && deleted > 0 {
-			log.Info("pruned processed_events", "events", deleted)
+			p.log.Info("pruned processed_events", "events", deleted)
 		}
 	}
 }
 
-// pruneIfSafe calls prune unless OlderThan is too low for the stream's present max age. Prune checks that, too, but is
-// not always due, and a replica should warn at its start.
-func pruneIfSafe(
-	ctx context.Context, cfg PruneConfig, prune func(context.Context, PruneConfig) (int64, error),
-) (deleted int64, err error) {
-	stream, err := cfg.Stream.Info(ctx)
+// dueCheck reports whether the prune that would begin at a time is needed.
+type dueCheck func(ctx context.Context, at time.Time) (bool, error)
+
+func alwaysDue(context.Context, time.Time) (bool, error) { return true, nil }
+
+// pruneIfDue deletes the ids that are old enough now, once the service has acked the stream's present messages.
+func (p pruner) pruneIfDue(ctx context.Context, isDue dueCheck) (deleted int64, err error) {
+	began := time.Now()
+	stream, err := p.Stream.Info(ctx)
 	if err != nil {
 		return 0, fmt.Errorf("ask for the stream: %w", err)
 	}
-	if err := checkPruneAge(cfg.OlderThan, stream.Config); err != nil {
+	// Prune checks the age, too, but is not always due, and a replica should warn at its start.
+	if err := checkPruneAge(p.OlderThan, stream.Config); err != nil {
 		return 0, err
 	}
-	return prune(ctx, cfg)
+	if due, err := isDue(ctx, began); err != nil || !due {
+		return 0, err
+	}
+	if err := p.awaitBacklog(ctx, stream.State.LastSeq); err != nil {
+		return 0, err
+	}
+	if due, err := isDue(ctx, began); err != nil || !due { // other replicas have waited for the same acks
+		return 0, err
+	}
+	cfg := p.PruneConfig
+	cfg.OlderThan += time.Since(began) // an id that has fallen due since may have a copy that was stored since
+	return Prune(ctx, cfg)
 }
 
-// A prune raises the horizon at its beginning, so the horizon tells when the last one began.
 const prunedSince = `SELECT EXISTS (SELECT FROM inbox_horizons WHERE consumer = $1 AND pruned_before > $2)`
 
-// pruneIfDue prunes unless a replica has begun to within half a period, so that a rollout does not read the table once
-// for each replica. Tables of an earlier version have no horizon, and are always due.
-func pruneIfDue(ctx context.Context, cfg PruneConfig) (deleted int64, err error) {
+// noneIsRecent reports whether no replica has pruned since half a period before a time, so that a rollout does not read
+// the table once for each replica. Tables of an earlier version have no horizon, and are always due.
+func (p pruner) noneIsRecent(ctx context.Context, at time.Time) (bool, error) {
 	var recent bool
-	err = pgx.BeginFunc(ctx, cfg.DB, func(tx pgx.Tx) error {
+	err := pgx.BeginFunc(ctx, p.DB, func(tx pgx.Tx) error {
 		var hasHorizons, mayDeleteNotes bool
 		if err := tx.QueryRow(ctx, pruneTables).Scan(&hasHorizons, &mayDeleteNotes); err != nil || !hasHorizons {
 			return err
 		}
-		// A prune begins by raising the horizon to OlderThan before that moment, so the horizon tells when it began.
-		return tx.QueryRow(ctx, prunedSince, cfg.Name, time.Now().Add(-cfg.OlderThan-pruneEvery/2)).Scan(&recent)
+		// A prune first raises the horizon to OlderThan before the moment at which it fell due.
+		return tx.QueryRow(ctx, prunedSince, p.Name, at.Add(-p.OlderThan-pruneEvery/2)).Scan(&recent)
 	})
-	if err != nil || recent {
-		return 0, err
-	}
-	return Prune(ctx, cfg)
+	return !recent, err
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -237,14 +238,27 @@ func TestServePrunesABusyConsumer(t *testing.T) {
 	m := openConsumerWorldOn(t, broker.Addr().String())
 	const oldID = `INSERT INTO processed_events (consumer, event_id, processed_at) VALUES ($1, 'old', now() - interval '1 day')`
 	m.exec(oldID, m.name)
-	m.publishMany(1, 1)
-	m.serve(Service{
-		NATSOptions: []nats.Option{nats.UserInfo("consumer", "secret")}, PruneOlderThan: 2 * time.Hour, Handle: failing(set()),
-	}).log.wait(t, "pruned processed_events")
-	m.untilRows("processed_events", 0)
+	m.publish("first", "a", 0)
+	firstFails := set()
+	r := m.serve(Service{
+		NATSOptions: []nats.Option{nats.UserInfo("consumer", "secret")}, PruneOlderThan: 2 * time.Hour,
+		Config: Config{Attempts: 1000, FirstPause: 5 * time.Millisecond, MaxPause: time.Second},
+		Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
+			if msg.ID == "later" {
+				return errors.New("out of stock")
+			}
+			return failing(firstFails)(ctx, tx, msg)
+		},
+	})
+	r.log.wait(t, pruneWaits)
+	m.publish("later", "b", 0) // the prune does not wait for this one
+	firstFails.Store(false)
+	r.log.wait(t, "pruned processed_events")
+	m.untilRows("processed_events", 1)
 
 	m.exec(oldID, m.name)
-	if n, err := pruneIfDue(t.Context(), PruneConfig{DB: m.pool, Name: m.name, OlderThan: 2 * time.Hour}); n != 0 || err != nil {
+	next := pruner{PruneConfig: PruneConfig{DB: m.pool, Name: m.name, Stream: m.stream, OlderThan: 2 * time.Hour}}
+	if n, err := next.pruneIfDue(t.Context(), next.noneIsRecent); n != 0 || err != nil {
 		t.Errorf("the next replica prunes again: %d, %v", n, err)
 	}
 }
