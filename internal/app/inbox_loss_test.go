@@ -163,6 +163,39 @@ func TestVerifyKnowsWhatWasPruned(t *testing.T) {
 	b.redeliver("3 lost events")
 }
 
+// The stream loses three handled events, and a repair sends them again. Their ids then have the time of the copies.
+func TestTraceOfARenewedID(t *testing.T) {
+	t.Parallel()
+	sandbox.Full(t)
+	w := newWorld(t)
+	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
+	leader, _ := b.startRelay()
+	b.serve("")
+	b.exec(threeEvents)
+	b.expect("", exitOK, effectCounts{effects.Handled: 3})
+	const caveat = "or earlier: a repair's copy renews that time"
+	trace := "trace --inbox-url " + w.database + " " + b.column(`SELECT event_id FROM effects`)[0]
+	if got := b.must(trace); !strings.Contains(got.stdout, "handled at") || strings.Contains(got.stdout, caveat) {
+		t.Errorf("before the repair: %+v", got)
+	}
+	leader.stop()
+	b.exec(`UPDATE processed_events SET processed_at = processed_at - interval '1 day'`)
+
+	s, err := b.js().Stream(t.Context(), b.stream)
+	b.check(err)
+	b.check(s.Purge(t.Context()))
+	config := s.CachedInfo().Config
+	config.Duplicates = 100 * time.Millisecond // so that the stream takes the copies
+	_, err = b.js().UpdateStream(t.Context(), config)
+	b.check(err)
+	b.must("repair --yes")
+	sandbox.WaitFor(t, time.Minute, "the ids are renewed", func() (bool, error) {
+		return len(b.column(`SELECT event_id FROM processed_events WHERE processed_at > now() - interval '1 hour'`)) == 3, nil
+	})
+	b.prints(trace, caveat)
+	b.expectOnce(3)
+}
+
 func TestStatusComparesPartitions(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -83,6 +83,7 @@ func (c *tracedConsumer) readRecord(ctx context.Context, db *effects.Database, m
 	}
 	r := records[0]
 	c.Effect = r.State
+	c.repaired = m.Repaired
 	if r.State == "" && c.Progress == stream.Done {
 		c.Effect = noRecord
 	}
@@ -118,6 +119,8 @@ func (c *tracedConsumer) readDead(ctx context.Context, conn *pgx.Conn, i consume
 // and otherwise by JetStream. So "handled" needs a record, because an ack proves less.
 func (c tracedConsumer) progressText() string {
 	switch {
+	case c.Effect == effects.Handled && c.repaired:
+		return "handled at " + c.EffectAt.Format(time.RFC3339) + " or earlier: a repair's copy renews that time"
 	case c.EffectAt != nil: // handled or discarded
 		return string(c.Effect) + " at " + c.EffectAt.Format(time.RFC3339)
 	case c.Effect == effects.Waiting:

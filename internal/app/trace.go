@@ -68,10 +68,11 @@ type tracedConsumer struct {
 	Retry    string          `json:"retry,omitempty"` // the command that requests a retry
 
 	Effect   effects.State `json:"effect,omitempty"`    // by --inbox-url: handled, dead, discarded, waiting or no_record
-	EffectAt *time.Time    `json:"effect_at,omitempty"` // when it was handled or discarded
+	EffectAt *time.Time    `json:"effect_at,omitempty"` // when it was handled or discarded; a repair's copy renews that time
 
 	consumer stream.Consumer
 	showDead string // the command that shows the payload of Dead
+	repaired bool   // a repair has stored the message, so EffectAt may be the time of a duplicate
 }
 
 // trace locates the event, asks the consumers' database if one is given, and asks status why a pending event waits. It
