@@ -50,25 +50,24 @@ func (m *consumerWorld) expectYoung(want string) {
 func TestCopyRenewsItsID(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
-	ctx := t.Context()
 	s := m.session(Config{})
 	for name, finish := range map[string]func(events []*delivery) error{
-		"a batch": func(events []*delivery) error { return s.process(ctx, events) },
+		"a batch": func(events []*delivery) error { return s.process(t.Context(), events) },
 		"single events": func(events []*delivery) error {
-			return errors.Join(s.process(ctx, events[:1]), s.process(ctx, events[1:]))
+			return errors.Join(s.process(t.Context(), events[:1]), s.process(t.Context(), events[1:]))
 		},
 		"a takeover": func(events []*delivery) error {
-			_, err := s.recorded(ctx, events)
+			_, err := s.recorded(t.Context(), events)
 			return err
 		},
 		"inbox_held": func(events []*delivery) error {
 			m.insertHeld(events...)
 			server := m.heldServer(Config{})
-			return server.process(ctx, m.loadHeld(server))
+			return server.process(t.Context(), m.loadHeld(server))
 		},
 		"the last attempt": func(events []*delivery) error {
-			_, first := s.bury(ctx, events[0], ErrPermanent)
-			_, second := s.bury(ctx, events[1], ErrPermanent)
+			_, first := s.bury(t.Context(), events[0], ErrPermanent)
+			_, second := s.bury(t.Context(), events[1], ErrPermanent)
 			return errors.Join(first, second)
 		},
 	} {
