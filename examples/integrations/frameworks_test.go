@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/relaytest"
 	"github.com/relay/relay/test/reference"
 )
@@ -59,7 +60,23 @@ func testFramework(t *testing.T, tlsFile string, start func(db *pgxpool.Pool, na
 	if limit := stream.CachedInfo().Config.MaxBytes; limit != config.MaxBytes {
 		t.Errorf("the consumer has set the stream's limit to %d", limit)
 	}
+	testRenewal(t, db, js)
 	return db, stream
+}
+
+// testRenewal sends a repair's copy of an event that was processed a day ago.
+func testRenewal(t *testing.T, db *pgxpool.Pool, js jetstream.JetStream) {
+	t.Helper()
+	_, err := db.Exec(t.Context(), `INSERT INTO processed_events VALUES ('shipping', 'copy', now() - interval '1 day')`)
+	check(t, err)
+	header := nats.Header{outbox.HeaderMsgID: {"copy"}, outbox.HeaderID: {"copy"}, outbox.HeaderRepaired: {"true"}}
+	_, err = js.PublishMsg(t.Context(), &nats.Msg{Subject: "outbox.order.placed", Header: header, Data: []byte(`{"id": 2}`)})
+	check(t, err)
+	sandbox.WaitFor(t, time.Minute, "the id is renewed", func() (bool, error) {
+		return count(t, db, `processed_events WHERE processed_at < now() - interval '1 hour'`) == 0, nil
+	})
+	_, err = db.Exec(t.Context(), `DELETE FROM processed_events WHERE event_id = 'copy'`)
+	check(t, err)
 }
 
 func TestWatermill(t *testing.T) {

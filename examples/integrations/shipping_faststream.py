@@ -18,6 +18,7 @@ from nats.js.errors import NotFoundError
 from psycopg_pool import AsyncConnectionPool
 
 CLAIM = "INSERT INTO processed_events (consumer, event_id) VALUES ('shipping', %s) ON CONFLICT DO NOTHING"
+RENEW = "UPDATE processed_events SET processed_at = now() WHERE consumer = 'shipping' AND event_id = %s"
 SUBJECT = "outbox.order.placed"
 # One message in flight keeps the order.
 CONSUMER = ConsumerConfig(name="shipping", durable_name="shipping", filter_subject=SUBJECT, max_ack_pending=1)
@@ -41,6 +42,8 @@ async def ship(order: dict[str, int], message: NatsMessage) -> None:
     async with pool.connection() as db, db.transaction():
         if (await db.execute(CLAIM, (event_id,))).rowcount == 1:
             await db.execute("INSERT INTO shipments (order_id) VALUES (%s)", (order["id"],))
+        elif "Relay-Repaired" in message.headers:  # the id must outlive a repair's copy, too
+            await db.execute(RENEW, (event_id,))
 
 
 async def ensure_consumer() -> None:

@@ -26,6 +26,8 @@ func WatermillSubscriber(url string, log watermill.LoggerAdapter) (*wmnats.Subsc
 	}}, log)
 }
 
+const renewID = `UPDATE processed_events SET processed_at = now() WHERE consumer = 'shipping' AND event_id = $1`
+
 // WatermillHandler ships each order once. Watermill hides Nats-Msg-Id, and leaves the message's UUID empty.
 func WatermillHandler(db *pgxpool.Pool) message.NoPublishHandlerFunc {
 	return func(m *message.Message) error {
@@ -34,9 +36,15 @@ func WatermillHandler(db *pgxpool.Pool) message.NoPublishHandlerFunc {
 			return errors.New("the message has no Relay-Id")
 		}
 		return pgx.BeginFunc(m.Context(), db, func(tx pgx.Tx) error {
-			_, err := inbox.Once(m.Context(), tx, "shipping", id, func(ctx context.Context, tx pgx.Tx) error {
+			first, err := inbox.Once(m.Context(), tx, "shipping", id, func(ctx context.Context, tx pgx.Tx) error {
 				return Ship(ctx, tx, inbox.Message{Data: m.Payload})
 			})
+			if err != nil || first {
+				return err
+			}
+			if m.Metadata.Get(outbox.HeaderRepaired) != "" { // the id must outlive a repair's copy, too
+				_, err = tx.Exec(m.Context(), renewID, id)
+			}
 			return err
 		})
 	}

@@ -12,12 +12,14 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/examples/orders/order"
 	"github.com/relay/relay/examples/orders/shipping"
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -134,11 +136,36 @@ func testShipping(t *testing.T, consumer string, programs language) {
 		t.Fatalf("dead letters: %+v, %v", dead, err)
 	}
 	s.testRetries(t, consumer, dead[0].ID, open)
+	s.testRenewal(t, s.Conn, consumer)
 	if err := second.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	if code, err := second.Wait(t.Context()); code != 0 || err != nil {
 		t.Errorf("asked to stop, it ends with exit code %d, %v", code, err)
+	}
+}
+
+// testRenewal sends duplicates of two events that were processed a day ago. Only that of a repair renews its id.
+func (s *shop) testRenewal(t *testing.T, db *pgx.Conn, consumer string) {
+	t.Helper()
+	for _, id := range []string{"duplicate", "duplicate of a repair"} {
+		_, err := db.Exec(t.Context(), `INSERT INTO processed_events VALUES ($1, $2, now() - interval '1 day')`, consumer, id)
+		check(t, err)
+		header := nats.Header{outbox.HeaderMsgID: {id}}
+		if id == "duplicate of a repair" {
+			header.Set(outbox.HeaderRepaired, "true")
+		}
+		_, err = s.JS.PublishMsg(t.Context(), &nats.Msg{Subject: "outbox.order.placed", Header: header})
+		check(t, err)
+	}
+	var renewed []string
+	sandbox.WaitFor(t, harness.Limit, "an id is renewed", func() (bool, error) {
+		renewed = column(t, db, `SELECT event_id FROM processed_events
+			WHERE starts_with(event_id, 'duplicate') AND processed_at > now() - interval '1 hour'`)
+		return len(renewed) > 0, nil
+	})
+	if !slices.Equal(renewed, []string{"duplicate of a repair"}) {
+		t.Errorf("the renewed ids are %q", renewed)
 	}
 }
 

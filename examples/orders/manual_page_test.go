@@ -139,6 +139,7 @@ func TestManualSuitsStrictDrivers(t *testing.T) {
 	r := readRecipe(t, readPage(t, "any-language.md"))
 	for statement, types := range map[string]string{
 		r.claim:       "varchar",
+		r.renew:       "varchar",
 		r.storeDead:   "varchar, bigint, varchar, varchar, bytea, varchar, bigint",
 		r.takeRequest: "varchar",
 		r.endRequest:  "varchar, varchar",

@@ -19,7 +19,7 @@ import (
 type recipe struct {
 	settings                             string // of the JetStream consumer
 	register                             string
-	begin, claim, storeDead              string
+	begin, claim, renew, storeDead       string
 	findRequest, takeRequest, endRequest string
 }
 
@@ -30,6 +30,7 @@ func readRecipe(t *testing.T, manual page) recipe {
 		register:    manual.block(t, "INSERT INTO inbox_horizons (consumer)"),
 		begin:       "BEGIN; " + manual.block(t, "SET LOCAL idle"),
 		claim:       manual.block(t, "INSERT INTO processed_events"),
+		renew:       manual.block(t, "UPDATE processed_events"),
 		storeDead:   manual.block(t, "INSERT INTO inbox_dead"),
 		findRequest: manual.block(t, "SELECT event_id"),
 		takeRequest: manual.block(t, "DELETE FROM inbox_dead"),
@@ -101,7 +102,7 @@ func (r *replica) handle(ctx context.Context, m jetstream.Msg) error {
 	}
 	id := m.Headers().Get("Nats-Msg-Id")
 	deadLetter := func(id, reason string) error {
-		err := r.once(ctx, id, func(tx pgx.Tx) error {
+		err := r.once(ctx, m, id, func(tx pgx.Tx) error {
 			headers := map[string][]string{}
 			maps.Copy(headers, m.Headers())
 			_, err := tx.Exec(ctx, r.storeDead,
@@ -117,7 +118,7 @@ func (r *replica) handle(ctx context.Context, m jetstream.Msg) error {
 		return deadLetter(fmt.Sprintf("OUTBOX message %d", meta.Sequence.Stream), "no Nats-Msg-Id")
 	}
 
-	err = r.once(ctx, id, func(tx pgx.Tx) error {
+	err = r.once(ctx, m, id, func(tx pgx.Tx) error {
 		if err := applyEffect(ctx, tx, m.Subject(), m.Data()); err != nil {
 			return err
 		}
@@ -135,13 +136,19 @@ func (r *replica) handle(ctx context.Context, m jetstream.Msg) error {
 }
 
 // once commits an event's claim, together with the effect unless the event is a duplicate.
-func (r *replica) once(ctx context.Context, id string, effect func(pgx.Tx) error) error {
+func (r *replica) once(ctx context.Context, m jetstream.Msg, id string, effect func(pgx.Tx) error) error {
 	return pgx.BeginTxFunc(ctx, r.db, pgx.TxOptions{BeginQuery: r.begin}, func(tx pgx.Tx) error {
 		claimed, err := tx.Exec(ctx, r.claim, id)
-		if err != nil || claimed.RowsAffected() == 0 {
+		if err != nil {
 			return err
 		}
-		return effect(tx)
+		if claimed.RowsAffected() == 1 {
+			return effect(tx)
+		}
+		if m.Headers().Get("Relay-Repaired") != "" {
+			_, err = tx.Exec(ctx, r.renew, id)
+		}
+		return err
 	})
 }
 

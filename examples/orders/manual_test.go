@@ -52,6 +52,7 @@ func TestConsumerOfTheManual(t *testing.T) {
 	r.testDeadLetters()
 	r.testLostEffect()
 	r.testPruning()
+	r.testRenewal(t, r.inbox, "shipping")
 }
 
 // reader has followed docs/any-language.md beside a restricted shop.
@@ -265,12 +266,16 @@ func (r *reader) testPruning() {
 	r.execInbox(`INSERT INTO processed_events (consumer, event_id, processed_at) VALUES
 		('shipping', 'old', now() - interval '12 days'),
 		('shipping', 'can be repaired', now() - interval '10 days'),
+		('shipping', 'held', now() - interval '12 days'),
 		('billing', 'of another service', now() - interval '12 days')`)
+	r.execInbox(`INSERT INTO inbox_held (consumer, event_id, aggregate_id, stream, stream_sequence, subject, headers, payload)
+		VALUES ('shipping', 'held', 'a', 'OUTBOX', 1, 'x', '{}', ''), ('billing', 'old', 'a', 'OUTBOX', 2, 'x', '{}', '')`)
 	r.prune()
 	kept := column(r.t, r.inbox, `SELECT event_id FROM processed_events WHERE processed_at < now() - interval '1 day' ORDER BY 1`)
-	if want := []string{"can be repaired", "of another service"}; !slices.Equal(kept, want) {
+	if want := []string{"can be repaired", "held", "of another service"}; !slices.Equal(kept, want) {
 		r.t.Errorf("pruning has kept %q, want %q", kept, want)
 	}
+	r.execInbox(`DELETE FROM inbox_held`)
 	r.expectVerdict(0, counts{"handled": 34, "discarded": 1})
 }
 

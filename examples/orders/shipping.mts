@@ -40,6 +40,7 @@ const ATTEMPTS = Number(process.env.ATTEMPTS ?? Infinity);
 const USED_TABLES = ["shipments", "processed_events", "inbox_dead", "inbox_horizons"];
 const CLAIM = "INSERT INTO processed_events (consumer, event_id) VALUES ($1, $2) ON CONFLICT DO NOTHING";
 const EVENT = "WHERE consumer = $1 AND event_id = $2";
+const RENEW = `UPDATE processed_events SET processed_at = now() ${EVENT}`;
 // pg can tell a vanished host from a slow statement only by time, so this must exceed your slowest statement.
 const STATEMENT_MS = 10_000;
 
@@ -80,9 +81,13 @@ async function transaction(db: pg.Client, work: () => Promise<unknown>): Promise
 }
 
 // once commits the effect together with the event's id, and skips it for a duplicate.
-function once(db: pg.Client, eventId: string, effect: () => Promise<unknown>): Promise<void> {
+function once(db: pg.Client, message: JsMsg, eventId: string, effect: () => Promise<unknown>): Promise<void> {
   return transaction(db, async () => {
-    if ((await db.query(CLAIM, [CONSUMER, eventId])).rowCount !== 1) return;
+    if ((await db.query(CLAIM, [CONSUMER, eventId])).rowCount !== 1) {
+      // The id must outlive a repair's copy, too.
+      if (message.headers?.has("Relay-Repaired")) await db.query(RENEW, [CONSUMER, eventId]);
+      return;
+    }
     // After a replay, a retry of the event's old dead letter would repeat the effect.
     await db.query(`DELETE FROM inbox_dead ${EVENT}`, [CONSUMER, eventId]);
     await effect();
@@ -95,7 +100,7 @@ const reasonOf = (err: unknown): string => JSON.stringify(String(err));
 async function deadLetter(db: pg.Client, message: JsMsg, eventId: string, reason: string): Promise<void> {
   const { info, seq, subject, data } = message;
   const headers = Object.fromEntries(message.headers ?? []);
-  await once(db, eventId, () =>
+  await once(db, message, eventId, () =>
     db.query(
       `INSERT INTO inbox_dead (consumer, event_id, stream, stream_sequence, subject, headers, payload, reason, attempts)
        VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9)`,
@@ -110,7 +115,7 @@ async function handle(db: pg.Client, message: JsMsg): Promise<void> {
   const eventId = message.headers?.get("Nats-Msg-Id"); // without it a duplicate could not be recognised
   if (!eventId) return deadLetter(db, message, `${message.info.stream} message ${message.seq}`, "no Nats-Msg-Id");
   try {
-    await once(db, eventId, () => ship(db, message.subject, message.data));
+    await once(db, message, eventId, () => ship(db, message.subject, message.data));
   } catch (err) {
     if (err instanceof OutageError) throw err;
     if (err instanceof UnreadableError || message.info.deliveryCount >= ATTEMPTS) {

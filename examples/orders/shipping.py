@@ -44,6 +44,7 @@ ATTEMPTS = float(os.environ.get("ATTEMPTS", math.inf))
 TABLES = Path(__file__).with_name("tables.sql").read_bytes()
 USED_TABLES = ["shipments", "processed_events", "inbox_dead", "inbox_horizons"]
 CLAIM = "INSERT INTO processed_events (consumer, event_id) VALUES (%s, %s) ON CONFLICT DO NOTHING"
+RENEW = "UPDATE processed_events SET processed_at = now() WHERE consumer = %s AND event_id = %s"
 
 
 class UnreadableError(Exception):
@@ -102,6 +103,8 @@ async def handle(db: psycopg.AsyncConnection, message: Msg) -> None:
                 # After a replay, a retry of the event's old dead letter would repeat the effect.
                 await db.execute("DELETE FROM inbox_dead WHERE consumer = %s AND event_id = %s", (CONSUMER, event_id))
                 await ship(db, message.subject, message.data)
+            elif "Relay-Repaired" in (message.headers or {}):  # the id must outlive a repair's copy, too
+                await db.execute(RENEW, (CONSUMER, event_id))
     except Exception as err:
         if is_outage(db, err):
             raise
