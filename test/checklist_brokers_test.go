@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -50,6 +51,23 @@ func (s *tlsSite) startBrokers() {
 		s.natsAddrs = append(s.natsAddrs, strings.Replace(listen, "127.0.0.1", "localhost", 1))
 	}
 	awaitCluster(s.t, s.natsURL("admin"), nats.RootCAs(s.natsCA))
+	s.checkLogins()
+}
+
+// checkLogins checks that the system account answers its user, and that a client needs a login beside that account.
+func (s *tlsSite) checkLogins() {
+	s.t.Helper()
+	secure := []nats.Option{nats.RootCAs(s.natsCA), nats.Timeout(sandbox.Patience)}
+	anonymous, err := nats.Connect("tls://"+s.natsAddrs[0], secure...)
+	if !errors.Is(err, nats.ErrAuthorization) {
+		anonymous.Close()
+		s.t.Fatalf("a client without a login: %v", err)
+	}
+	sys, err := nats.Connect(s.natsURL("sys"), secure...)
+	s.must(err)
+	defer sys.Close()
+	_, err = sys.Request("$SYS.REQ.SERVER.PING", nil, sandbox.Patience)
+	s.must(err)
 }
 
 // adaptNode puts in the hosts, files, sizes and passwords, as the page says.
@@ -65,6 +83,12 @@ func (s *tlsSite) adaptNode(node, listen string, routes map[string]string) {
 	s.edit(file, "/etc/nats", s.dir)
 	s.edit(file, "/var/lib/nats", s.t.TempDir())
 	s.edit(file, "400GB", "1GB")
+	if _, err := server.ProcessConfigFile(filepath.Join(s.dir, file)); !strings.Contains(fmt.Sprint(err), "ADMIN_PASSWORD") {
+		s.t.Fatalf("%s must fail for want of the admin's password: %v", file, err)
+	}
+	s.edit(file, "$ADMIN_PASSWORD", `"secret"`)
+	s.edit(file, "$SYS_PASSWORD", `"secret"`)
+	s.edit(file, "ROUTE_PASSWORD", "another")
 	s.edit(file, "PASSWORD", "secret")
 	s.edit(file, "tls {", "tls {timeout: 60") // on a busy machine, a handshake can outlast the default
 }
@@ -73,6 +97,9 @@ func (s *tlsSite) startBroker(node string) {
 	s.t.Helper()
 	options, err := server.ProcessConfigFile(filepath.Join(s.dir, node+".conf"))
 	s.must(err)
+	if routes := options.Cluster; routes.TLSConfig == nil || routes.Password == "" || !routes.NoAdvertise {
+		s.t.Fatalf("the routes of %s lack TLS, a login or no_advertise", node)
+	}
 	options.NoSigs = true
 	options.NoLog = true
 	broker, err := server.NewServer(options)

@@ -41,6 +41,7 @@ func (m *team) runExamples(consumer string, programs examplePrograms) {
 	consume := names + "\n" + command
 	produce := m.producerCommand(programs)
 
+	m.expectDistrust(names + "\nexport NATS_CA=" + m.postgresCA + "\n" + command)
 	m.expectMissing(produce, "orders")
 	m.expectMissing(consume, "shipments")
 	m.expectMissing(names+"\nCONSUMER_SCHEMA=misspelt\n"+command, "shipments, processed_events, inbox_dead, inbox_horizons")
@@ -73,6 +74,16 @@ func (m *team) producerCommand(programs examplePrograms) string {
 	m.place("/", programs.order, source, 0o600)
 	url := m.login("$APP_ROLE", "$DATABASE") + "?sslmode=verify-full&sslrootcert=" + m.postgresCA
 	return fmt.Sprintf("DATABASE_URL='%s' exec '%s' '%s' ann 1250", url, programs.interpreter, programs.order)
+}
+
+// expectDistrust starts a consumer with the wrong authority. It keeps trying, and must say why.
+func (m *team) expectDistrust(command string) {
+	m.t.Helper()
+	program := m.launch(command)
+	sandbox.WaitFor(m.t, harness.Limit, "the program names the certificate", func() (bool, error) {
+		return strings.Contains(program.Tail(), "certificate"), nil
+	})
+	m.must(program.Kill())
 }
 
 func (m *team) expectMissing(command, tables string) {

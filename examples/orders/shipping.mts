@@ -238,21 +238,35 @@ async function ensureTables(db: pg.Client, tables: string): Promise<void> {
   }
 }
 
+// The client ignores tls:// in a URL, and demands TLS only if it has this option. Without NATS_CA it trusts the public authorities.
+async function tlsOptions(urls: string[] = []): Promise<{ ca?: string } | undefined> {
+  const authority = process.env.NATS_CA;
+  if (authority) return { ca: await readFile(authority, "utf8") };
+  return urls.some((url) => url.startsWith("tls://")) ? {} : undefined;
+}
+
 const tables = await readFile(new URL("tables.sql", import.meta.url), "utf8");
-const authority = process.env.NATS_CA; // without it, the client trusts the public authorities
+const servers = process.env.NATS_URL?.split(",");
 // By default the client needs six minutes to notice a silent server, and stops reconnecting after ten attempts.
-// Without waitOnFirstConnect it also forgets each server that is down at the start, and cannot fall back on it later.
 // A user and a password in the URL do not count here: they are options of their own, user and pass.
-const nc = await connect({
-  servers: process.env.NATS_URL?.split(","),
+const options = {
+  servers,
   user: process.env.NATS_USER,
   pass: process.env.NATS_PASSWORD,
-  tls: authority ? { ca: await readFile(authority, "utf8") } : undefined,
+  tls: await tlsOptions(servers),
   pingInterval: 3000,
   timeout: 2000,
   maxReconnectAttempts: -1,
-  waitOnFirstConnect: true,
-});
+};
+// While the client waits for its first connection, it reports no error, not even a wrong authority. So one attempt goes first.
+try {
+  const trial = await connect(options);
+  await trial.close();
+} catch (err) {
+  console.log(`cannot connect to NATS, waiting: ${err}`);
+}
+// Without waitOnFirstConnect the client forgets each server that is down at the start, and cannot fall back on it later.
+const nc = await connect({ ...options, waitOnFirstConnect: true });
 const stop = new AbortController();
 for (const name of ["SIGINT", "SIGTERM"]) process.once(name, () => stop.abort());
 let hasTables = false;
