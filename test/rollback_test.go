@@ -9,11 +9,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pglogrepl"
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/app"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
+	"github.com/relay/relay/test/reference"
 )
 
 const listening = "--listen=127.0.0.1:0"
@@ -34,10 +38,15 @@ func newRollbackScene(t *testing.T) rollbackScene {
 	return s
 }
 
+// publishAsOtherProducer stores an event of another cluster, whose slot has the same name.
 func (s rollbackScene) publishAsOtherProducer() {
 	s.t.Helper()
-	id := jetstream.WithMsgID(fmt.Sprint("other-", s.lastSequence()))
-	_, err := s.JS.Publish(s.t.Context(), "other_"+s.StreamName+".paid", nil, id)
+	sequence := s.lastSequence()
+	m := nats.NewMsg("other_" + s.StreamName + ".paid")
+	m.Header.Set(outbox.HeaderMsgID, fmt.Sprint("other-", sequence))
+	position := outbox.Position{CommitLSN: pglogrepl.LSN(sequence)}
+	m.Header.Set(outbox.HeaderPosition, outbox.FormatPosition(outbox.Origin{Slot: s.Slot, System: "7"}, position))
+	_, err := s.JS.PublishMsg(s.t.Context(), m)
 	s.must(err)
 }
 
@@ -82,6 +91,18 @@ func (s rollbackScene) lists(text string, want []string) {
 	if got := s.listed(text); !slices.Equal(got, want) {
 		s.t.Errorf("the command lists %d events %v, want %d: %v", len(got), got, len(want), want)
 	}
+}
+
+// commandFromState builds the command from the answer to the reference's query.
+func (s rollbackScene) commandFromState() string {
+	s.t.Helper()
+	query := reference.BlockWith(s.t, manualPage(s.t, "reference/repair.md"), "'rolled_back'")
+	var r struct {
+		First, Last      int
+		Stream, Subjects string
+	}
+	s.must(s.Conn.QueryRow(s.t.Context(), strings.Replace(query, "outbox_relay", s.Slot, 1)).Scan(&r))
+	return fmt.Sprintf("relay tail --json --stream %s --since %d --until %d --subject-filter '%s'", r.Stream, r.First, r.Last, r.Subjects)
 }
 
 // awaitRollbackTime waits until the relay exports a time of the last rollback that is at least so late, and returns it.
@@ -147,6 +168,7 @@ func TestRollbackIsListedAndExported(t *testing.T) {
 				s.awaitPage("/", "Delivering, but published events were rolled back.")
 				s.awaitPage("/readyz", "ok")
 				s.lists(s.MustDo("status"), lost)
+				s.lists(s.commandFromState(), lost)
 				s.stop()
 
 				s.nextSecond()

@@ -175,7 +175,7 @@ func (a *Auditor) checkLedger(
 	if err != nil {
 		return err
 	}
-	a.rollback.Store(new(now.header.RolledBack))
+	a.rollback.Store(new(now.header.LastRollback()))
 	a.session.checked = now.stream
 	now.newest = now.view.Newest
 	a.Recorder.Enable(true)

@@ -54,16 +54,29 @@ type Rollback struct {
 	Found  time.Time `json:"found"`
 
 	// The rest says where the events are, so that their list outlasts the log. An earlier release stores none of it.
-	Stream   string `json:"stream,omitempty"`
-	First    uint64 `json:"first,omitempty"`
-	Last     uint64 `json:"last,omitempty"`
-	Subjects string `json:"subjects,omitempty"` // a filter that matches all of them; "" if there is none
-	Inexact  string `json:"inexact,omitempty"`  // how the messages there differ from those events; "" if they do not
+	Stream   string   `json:"stream,omitempty"`
+	StreamID StreamID `json:"stream_id,omitempty"`
+	First    uint64   `json:"first,omitempty"`
+	Last     uint64   `json:"last,omitempty"`
+	Subjects string   `json:"subjects,omitempty"` // a filter that matches all of them; "" if there is none
+	Inexact  string   `json:"inexact,omitempty"`  // how the messages there differ from those events; "" if they do not
+}
+
+// LastRollback returns RolledBack. If the stream was recreated since, it leaves out where the events were, because
+// those sequences now have other events.
+func (h *Header) LastRollback() Rollback {
+	r := h.RolledBack
+	if n := len(h.Streams); n > 0 && h.Streams[n-1].of(r.StreamID) {
+		return r
+	}
+	return Rollback{Events: r.Events, Found: r.Found}
 }
 
 // SameEvents reports whether two findings are of one rollback.
 func (r Rollback) SameEvents(other Rollback) bool {
-	return r.Events == other.Events && r.First == other.First && r.Last == other.Last
+	r.Found = other.Found
+	r.Inexact = other.Inexact
+	return r == other
 }
 
 // ReaderVersion keeps a release that does not know losses from reading the ledger while a row depends on one. It would

@@ -86,11 +86,14 @@ func (f listFacts) inexact() string {
 // describeRollback reads the messages that the command will list. It returns the rollback without its time, and the ids
 // of its first events.
 func (c *Comparison) describeRollback(ctx context.Context, lost lostEvents) (r ledger.Rollback, ids []string, err error) {
-	r = ledger.Rollback{Events: lost.count + lost.reissued, Stream: c.Stream, First: lost.lowest[0], Last: lost.last}
+	r = ledger.Rollback{
+		Events: lost.count + lost.reissued, Stream: c.Stream, StreamID: c.streamID(), First: lost.lowest[0], Last: lost.last,
+	}
 	subjects, _ := stream.Pattern(c.Subject.String()) // "", which covers no subject, if the template begins with a column
-	facts := listFacts{events: lost.count, holes: c.lastHole != 0}
+	facts := listFacts{events: lost.count, holes: holeMayBeRolledBack(c.lastHole, r.First, c.accounted)}
 	err = c.Reader().Scan(ctx, r.First, r.Last, func(m stream.Message) bool {
-		own := m.Of(c.Slot.Slot)
+		// The slot of an unrelated cluster can have the same name, but then has another prefix.
+		own := c.ofLineage(&m) || m.Of(c.Slot.Slot) && strings.HasPrefix(m.Subject, c.Subject.Prefix())
 		facts.all.add(own)
 		if stream.Covered([]string{subjects}, m.Subject) {
 			facts.onSubjects.add(own)
@@ -116,6 +119,13 @@ func (c *Comparison) describeRollback(ctx context.Context, lost lostEvents) (r l
 	return r, ids, nil
 }
 
+// holeMayBeRolledBack reports whether the last hole, 0 if there is none, can have been a rolled-back event like the one
+// at first. It cannot if this database's ledger accounts for a sequence between the two.
+func holeMayBeRolledBack(lastHole, first uint64, accounted ledger.Ranges) bool {
+	between := func(r ledger.Range) bool { return lastHole < r.Last && r.Last < first }
+	return lastHole != 0 && !slices.ContainsFunc(accounted, between)
+}
+
 // countReissued counts the slot's messages without a receipt whose row may be a later one with the same id.
 func (c *Comparison) countReissued(ctx context.Context) (n uint64, err error) {
 	err = c.join(ctx, func(g group) error {
@@ -136,7 +146,7 @@ func (c *Comparison) countReissued(ctx context.Context) (n uint64, err error) {
 // listCommand returns the command that lists a rollback's events. It names slot and stream itself, because tail does
 // not read the stored set-up.
 func listCommand(r ledger.Rollback, slot string) string {
-	if r.First == 0 { // an earlier release has stored only the count
+	if r.First == 0 { // only the count is known
 		return "relay verify --json"
 	}
 	flags := []human.Flag{

@@ -60,3 +60,29 @@ func TestRollbackIsShownForADay(t *testing.T) {
 		}
 	}
 }
+
+func TestWhichHoleMayBeRolledBack(t *testing.T) {
+	t.Parallel()
+	const first = 50
+	accounted := ledger.Ranges{{First: 20, Last: 40}, {First: 70, Last: 80}}
+	for lastHole, want := range map[uint64]bool{0: false, 19: false, 41: true, 49: true, 55: true} {
+		if got := holeMayBeRolledBack(lastHole, first, accounted); got != want {
+			t.Errorf("a hole at %d: %t", lastHole, got)
+		}
+	}
+}
+
+// A recreated stream has committed events at the rollback's sequences.
+func TestRollbackOfAFormerStreamPrintsNoTail(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	for present, want := range map[ledger.StreamID]string{1: "relay tail", 2: "relay verify"} {
+		h := ledger.Header{
+			RolledBack: ledger.Rollback{Events: 3, Found: now, Stream: "SHOP", StreamID: 1, First: 5, Last: 7},
+			Streams:    []ledger.StreamHistory{{Stream: 1}, {Stream: present}},
+		}
+		if fix := JudgeRollback(h.LastRollback(), "shop", now)[0].Fix; !strings.HasPrefix(fix, want) {
+			t.Errorf("in stream %d: %s", present, fix)
+		}
+	}
+}

@@ -96,7 +96,7 @@ func CheckRollback(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.
 		return nil, nil
 	}
 	h, err := ledger.Ledger{Conn: conn, Slot: cfg.Slot}.Header(ctx, false)
-	return JudgeRollback(h.RolledBack, cfg.Slot, s.At), optional(err)
+	return JudgeRollback(h.LastRollback(), cfg.Slot, s.At), optional(err)
 }
 
 // JudgeRollback warns of a slot's last rollback, if that was found recently.

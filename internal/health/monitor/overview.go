@@ -15,6 +15,7 @@ type overview struct {
 	status   pump.Status
 	rates    WALRates
 	danger   danger
+	rollback finding.List
 	streamAt time.Time // when NATS last answered
 	settled  time.Time // when the stream last had the accepted settings
 	viewErr  error     // of the monitor's own connection to NATS; whether relay can publish is in status
@@ -25,7 +26,8 @@ type overview struct {
 func (m *Monitor) overview(now time.Time) overview {
 	s := overview{status: m.relay.Status(), rates: RatesOf(m.history.looks())}
 	s.danger = JudgeSlot(s.status.Slot, s.status.Provider, s.rates)
-	s.Catalog = slices.Concat(s.status.Findings, m.Hosts(), m.rollbackFindings(now))
+	s.Catalog = slices.Concat(s.status.Findings, m.Hosts())
+	s.rollback = m.rollbackFindings(now)
 	s.Audit = m.audited()
 	s.Subject = m.facts.Subject
 	s.Fence = m.facts.Fence

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"
@@ -34,6 +35,7 @@ type scene struct {
 	consumers []stream.Consumer
 	streamErr error
 	payloads  bool
+	rollback  *ledger.Rollback
 }
 
 // lastEvents are the newest messages of a stream.
@@ -58,6 +60,12 @@ func consumersAt(now time.Time, silent time.Duration) []stream.Consumer {
 		{Name: "billing", Behind: 1204, Since: now.Add(-silent), Redelivered: 3, LastAck: now.Add(-silent), At: now},
 		{Name: "shipping", LastAck: now.Add(-time.Second), Asked: true, At: now},
 		{Name: "search-index", LastAck: now.Add(-time.Second), Asked: true, At: now},
+	}
+}
+
+func rollbackBefore(now time.Time) *ledger.Rollback {
+	return &ledger.Rollback{
+		Events: 500, Found: now.Add(-time.Hour).UTC(), Stream: "OUTBOX", First: 1_203_001, Last: 1_203_500, Subjects: "outbox.>",
 	}
 }
 
@@ -122,6 +130,16 @@ func scenes(now time.Time) []scene {
 			consumers: append(consumersAt(now, 0)[1:], stream.Consumer{
 				Name: "overview_payments", Behind: 12_045, Since: now.Add(-14 * time.Minute), LastAck: now, Asked: true, At: now,
 			}),
+		},
+		{
+			name: "rollback", level: finding.Warn, says: "Delivering, but published events were rolled back.",
+			also:   []string{"has rolled back 500 stored events", "--since 1203001 --until 1203500"},
+			status: leadingStatus, past: busy, stream: goodStream(now), consumers: consumersAt(now, 0)[1:], rollback: rollbackBefore(now),
+		},
+		{
+			name: "rollback-and-consumer", level: finding.Warn, says: "Delivering, but consumer billing is stalled.",
+			also:   []string{"has rolled back 500 stored events"},
+			status: leadingStatus, past: busy, stream: goodStream(now), consumers: consumersAt(now, 12*time.Minute), rollback: rollbackBefore(now),
 		},
 		{
 			name: "standby", level: finding.OK, says: "Standing by", also: []string{
@@ -277,6 +295,7 @@ func (s scene) page(t testing.TB, now time.Time) http.Handler {
 		l.Add(finding.Unknown, "because", "", "GRANT SELECT ON public.outbox TO relay;", "<b>relay</b> may not read public.outbox")
 		return l
 	}
+	m.LastRollback = func() *ledger.Rollback { return s.rollback }
 	m.now, m.relay = func() time.Time { return now }, &told{status: s.status(now), turned: now}
 	for ago := historySpan; ago >= 0; ago -= sampleEvery {
 		status := s.status(now)

@@ -57,7 +57,7 @@ type figure struct {
 const aboutView = "stream_view"
 
 // view gathers the content of the page. Its headline is the verdict on the relay itself, qualified by the faults of the
-// servers, the danger to the slot, and a failure of the page's own connection to NATS.
+// servers, the danger to the slot, a failure of the page's own connection to NATS, and a recent rollback.
 func (p *page) view(now time.Time) pageView {
 	seen := p.overview(now)
 	p.failures.markResolved(seen)
@@ -81,7 +81,9 @@ func (p *page) view(now time.Time) pageView {
 		v.addLiveError(seen.viewErr)
 		objections.Add(finding.Warn, aboutView, "", "", "") // only a marker: objectionOf supplies the headline's text
 	}
-	v.Verdict = own.with(diagnosis.Diagnose(objections), s.Leading())
+	// A rollback is shown for a day, so it comes last, and hides no present fault from the headline.
+	v.Verdict = own.with(append(diagnosis.Diagnose(objections), seen.rollback...), s.Leading())
+	v.Trouble = append(v.Trouble, seen.rollback...)
 	if s.State == pump.StateStandby && s.WaitingFor == "" {
 		v.Leader = leaderPage(s.Slot, p.facts.Listen)
 	}
@@ -109,8 +111,8 @@ func (v *pageView) addFaults(seen overview) {
 	for _, f := range diagnosis.Diagnose(seen.Faults()) {
 		switch mild := f.Level < finding.Fail; {
 		case f.Code == finding.SlotUnreserved, f.Code == finding.EventsParked: // shown elsewhere on the page
-		case f.Code == finding.SecondPrimary, f.Code == finding.StreamReplicaBehind, f.Code == finding.EventsRolledBack:
-			v.Trouble = append(v.Trouble, f) // incidents, unlike the advice below
+		case f.Code == finding.SecondPrimary, f.Code == finding.StreamReplicaBehind: // incidents, unlike the advice below
+			v.Trouble = append(v.Trouble, f)
 		case mild && slices.Contains(seen.Catalog, f):
 			v.SlotAdvice = append(v.SlotAdvice, f)
 		case mild && slices.Contains(settings, f) && !slices.Contains(limits, f):
