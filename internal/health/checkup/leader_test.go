@@ -41,3 +41,23 @@ func TestHolds(t *testing.T) {
 		}
 	}
 }
+
+func TestStandsBy(t *testing.T) {
+	t.Parallel()
+	held := &slot.Slot{Name: "s", ActivePID: new(int32(7))}
+	for name, test := range map[string]struct {
+		says *monitor.Self
+		want bool
+	}{
+		"it sees the holder":            {&monitor.Self{State: "standby", Slot: "s", Holder: &monitor.Holder{PID: 7}}, true},
+		"it has not seen a holder yet":  {&monitor.Self{State: "standby", Slot: "s"}, true},
+		"it stands by for a namesake":   {&monitor.Self{State: "standby", Slot: "s", Holder: &monitor.Holder{PID: 8}}, false},
+		"it stands by for another slot": {&monitor.Self{State: "standby", Slot: "other"}, false},
+		"it leads a namesake":           {&monitor.Self{State: "publishing", Slot: "s"}, false},
+		"nobody answers":                {nil, false},
+	} {
+		if got := standsBy(test.says, held); got != test.want {
+			t.Errorf("%s: %t", name, got)
+		}
+	}
+}
