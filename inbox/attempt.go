@@ -24,7 +24,8 @@ import (
 // Another attempt would find a committed claim, and ack the event as a duplicate. Hence the dead letter.
 
 // claimIsOwn tells this attempt's claim from that of another replica by the start of its transaction. Only a
-// repair's copy that was stored after that start can change the time meanwhile; see renewalUpdate.
+// repair's copy of the event that was stored after that start, or is held, can change the time meanwhile; see
+// renewalUpdate.
 const claimIsOwn = `SELECT EXISTS (SELECT FROM processed_events WHERE consumer = $1 AND event_id = $2 AND processed_at = $3)`
 
 var errHandlerEnded = errors.New("the handler has committed or rolled back its transaction")

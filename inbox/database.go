@@ -90,7 +90,10 @@ func (s *service) runProbes(ctx context.Context, tx pgx.Tx) error {
 	const query = `SELECT (` + probeExtension + `), (` + probeHistory + `), (` + probeRenewal + `)`
 	err := tx.QueryRow(ctx, query, inboxdb.Unprepared).Scan(&s.extended, &s.keepsHistory, &s.mayRenew)
 	s.keepsHistory = s.keepsHistory && s.extended
-	return err
+	if err != nil || !s.mayRenew {
+		return err
+	}
+	return s.checkRenewal(ctx, tx)
 }
 
 const poolerText = "the connection pooler does not keep prepared statements: " +

@@ -12,16 +12,23 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/outbox"
 )
 
 // mail handles a message. It commits first, then acks: a consumer that dies in between gets the message again, and does
 // nothing.
 func mail(ctx context.Context, conn *pgx.Conn, m jetstream.Msg) error {
+	id := m.Headers().Get(jetstream.MsgIDHeader)
 	err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
-		_, err := inbox.Once(ctx, tx, "mail", m.Headers().Get(jetstream.MsgIDHeader), func(ctx context.Context, tx pgx.Tx) error {
+		ran, err := inbox.Once(ctx, tx, "mail", id, func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, `INSERT INTO mails (text) VALUES ($1)`, string(m.Data()))
 			return err
 		})
+		if err != nil || ran || m.Headers().Get(outbox.HeaderRepaired) == "" {
+			return err
+		}
+		// A repair's copy stays in the stream for a whole max age, so its id must not be pruned before then.
+		_, err = tx.Exec(ctx, `UPDATE processed_events SET processed_at = now() WHERE consumer = 'mail' AND event_id = $1`, id)
 		return err
 	})
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/outbox"
 )
 
 // bill handles a message in a transaction of database/sql. It commits first, then acks.
@@ -22,12 +23,20 @@ func bill(ctx context.Context, db *sql.DB, m jetstream.Msg) error {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }() // does nothing after the commit
-	_, err = inbox.OnceSQL(ctx, tx, "billing", m.Headers().Get(jetstream.MsgIDHeader), func(ctx context.Context, tx *sql.Tx) error {
+	id := m.Headers().Get(jetstream.MsgIDHeader)
+	ran, err := inbox.OnceSQL(ctx, tx, "billing", id, func(ctx context.Context, tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, `INSERT INTO bills (text) VALUES ($1)`, string(m.Data()))
 		return err
 	})
 	if err != nil {
 		return err
+	}
+	// A repair's copy stays in the stream for a whole max age, so its id must not be pruned before then.
+	if !ran && m.Headers().Get(outbox.HeaderRepaired) != "" {
+		const renewal = `UPDATE processed_events SET processed_at = now() WHERE consumer = 'billing' AND event_id = $1`
+		if _, err := tx.ExecContext(ctx, renewal, id); err != nil {
+			return err
+		}
 	}
 	if err := tx.Commit(); err != nil {
 		return err

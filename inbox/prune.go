@@ -39,9 +39,11 @@ const (
 	pruneDelete = ` p WHERE ctid >= format('(%s,0)', $1::bigint)::tid AND ctid < format('(%s,0)', $2::bigint)::tid AND consumer = $3 AND processed_at < $4`
 	pruneTables = `SELECT to_regclass('inbox_horizons') IS NOT NULL,
 		(SELECT bool_and(has_table_privilege(to_regclass('inbox_dead'), p)) IS TRUE FROM unnest('{SELECT,UPDATE,DELETE}'::text[]) p)`
-	// A duplicate in inbox_held outlives its message, and only its id keeps it from a second effect.
-	pruneUnlessHeld = ` AND NOT EXISTS (SELECT FROM inbox_held h WHERE h.consumer = $3 AND h.event_id = p.event_id)`
-	pruneSeesHeld   = `SELECT has_table_privilege(to_regclass('inbox_held'), 'SELECT') IS TRUE`
+	// A duplicate in inbox_held outlives its message, and only its id keeps it from a second effect. An event whose id
+	// another source had used also needs its record under inboxrow.Qualified.
+	pruneUnlessHeld = ` AND NOT EXISTS (SELECT FROM inbox_held h WHERE h.consumer = $3 AND h.event_id = p.event_id)
+		AND NOT EXISTS (SELECT FROM inbox_held h WHERE h.consumer = $3 AND h.event_id = split_part(p.event_id, ' from ', 1))`
+	pruneSeesHeld = `SELECT has_table_privilege(to_regclass('inbox_held'), 'SELECT') IS TRUE`
 
 	horizonRaise = `INSERT INTO inbox_horizons AS h (consumer, pruned_before) VALUES ($1, $2)
 		ON CONFLICT (consumer) DO UPDATE SET pruned_before = greatest(h.pruned_before, excluded.pruned_before)`

@@ -9,7 +9,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/consumer/inboxrow"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
 )
 
 func (m *consumerWorld) prune(cfg PruneConfig) (int64, error) {
@@ -198,10 +200,11 @@ func TestPruneWhileConsuming(t *testing.T) {
 func TestPruneKeepsTheIDOfAHeldDuplicate(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
-	m.oldClaims("e0", "e1", "e2")
+	qualified := inboxrow.Qualified("e1", outbox.Origin{Slot: "second", System: "7"})
+	m.oldClaims("e0", "e1", qualified, "e2")
 	m.insertHeld(m.event(1, 4))
 	deleted, err := m.prune(PruneConfig{OlderThan: 2 * time.Hour})
-	if kept := m.idsIn(Table); deleted != 2 || kept != "e1" || err != nil {
+	if kept := m.idsIn(Table); deleted != 2 || kept != "e1 "+qualified || err != nil {
 		t.Errorf("%d ids are deleted, and %q are kept: %v", deleted, kept, err)
 	}
 

@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"context"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,14 +13,37 @@ import (
 // claim is older, and would be pruned while the copy can still be delivered. So each transaction after which a copy is
 // acked as a duplicate gives the claim the present time.
 
-// renewalUpdate renews the claims from before $3, when the copies were stored. A younger claim outlives its copy as it
-// is, and the attempt that has made it may still have to recognise it by its time; see claimIsOwn.
+// renewalUpdate renews each claim in $2 that is from before its time in $3, when its copy was stored. A younger claim
+// outlives the copy as it is, and the attempt that has made it may still have to recognise it by its time; see
+// claimIsOwn.
 //
 // It waits for a locked claim, because the transaction that has the lock may roll back. Like claimSQL, it locks in
 // sorted order.
 const renewalUpdate = `UPDATE processed_events SET processed_at = now() WHERE consumer = $1 AND event_id = ANY (ARRAY(
-	SELECT event_id FROM processed_events WHERE consumer = $1 AND event_id = ANY ($2::text[]) AND processed_at < $3
-	ORDER BY event_id FOR NO KEY UPDATE))`
+	SELECT p.event_id FROM processed_events p JOIN unnest($2::text[], $3::timestamptz[]) c (id, stored) ON c.id = p.event_id
+	WHERE p.consumer = $1 AND p.event_id = ANY ($2::text[]) AND p.processed_at < c.stored
+	ORDER BY p.event_id FOR NO KEY UPDATE OF p))`
+
+// renewalProbe changes nothing, and fails if the table refuses every update.
+const renewalProbe = `UPDATE processed_events SET processed_at = now() WHERE false`
+
+// checkRenewal turns the renewal off if the table refuses it in spite of the privilege, as a published table without a
+// replica identity does. Each event that a repair sends would fail otherwise.
+func (s *service) checkRenewal(ctx context.Context, tx pgx.Tx) error {
+	savepoint, err := tx.Begin(ctx)
+	if err != nil {
+		return err
+	}
+	_, refusal := savepoint.Exec(ctx, renewalProbe)
+	if err := savepoint.Rollback(ctx); err != nil { // the connection has failed, and not the statement
+		return err
+	}
+	if refusal != nil {
+		s.mayRenew = false
+		s.Log.Warn("processed_events refuses updates, so a repair's copy does not renew its id", "reason", refusal)
+	}
+	return nil
+}
 
 // queueRenewal adds the statement that renews the claims of the events that a repair has sent. It adds none if there is
 // no such event, or if this role may not run it.
@@ -27,27 +51,29 @@ const renewalUpdate = `UPDATE processed_events SET processed_at = now() WHERE co
 // The statement must follow the transaction's claim. Otherwise two transactions could each hold a lock for which the
 // claim of the other waits.
 func (s *service) queueRenewal(statements *pgx.Batch, events []*delivery) {
-	var copies []*delivery
-	for _, d := range events {
-		if d.Header.Get(outbox.HeaderRepaired) != "" {
-			copies = append(copies, d)
-		}
-	}
-	if len(copies) == 0 || !s.mayRenew {
+	if !s.mayRenew {
 		return
 	}
-	statements.Queue(renewalUpdate, s.Name, recordIDs(copies), lastStored(copies))
-}
-
-// lastStored returns a time by which the stream had stored all these events.
-func lastStored(events []*delivery) (last time.Time) {
+	var ids []string
+	var stored []time.Time
 	for _, d := range events {
-		if d.fromHeld() { // inbox_held does not keep that time
-			return time.Now()
+		if d.Header.Get(outbox.HeaderRepaired) == "" {
+			continue
 		}
-		if d.stored.After(last) {
-			last = d.stored
+		for _, id := range d.recordIDs() {
+			ids = append(ids, id)
+			stored = append(stored, d.storedBy())
 		}
 	}
-	return last
+	if len(ids) > 0 {
+		statements.Queue(renewalUpdate, s.Name, ids, stored)
+	}
+}
+
+// storedBy returns a time by which the stream had stored the event.
+func (d *delivery) storedBy() time.Time {
+	if d.fromHeld() { // inbox_held does not keep that time
+		return time.Now()
+	}
+	return d.stored
 }

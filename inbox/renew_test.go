@@ -134,15 +134,16 @@ func TestRenewalOutlastsThatOfAnEvictedReplica(t *testing.T) {
 }
 
 // A handler commits and then fails, and in between another replica finishes a copy of the event. The attempt must still
-// recognise its claim, or the event would get no dead letter.
+// recognise its claim, or the event would get no dead letter. The copy of another event in that batch is newer.
 func TestCopyLeavesAYoungerClaimToItsAttempt(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
 	other := m.session(Config{})
 	waitingCopy := m.copyOf(0)
+	m.oldClaims("e1")
 	s := m.session(Config{Handle: func(ctx context.Context, tx pgx.Tx, _ Message) error {
 		m.must(tx.Commit(ctx))
-		m.must(other.process(ctx, []*delivery{waitingCopy}))
+		m.must(other.process(ctx, []*delivery{waitingCopy, m.copyOf(1)}))
 		return errors.New("out of stock")
 	}})
 	if err := s.process(t.Context(), m.events(1, 4)); !errors.As(err, new(*committedError)) {
@@ -171,5 +172,22 @@ func TestRenewalNeedsThePrivilege(t *testing.T) {
 			m.expectYoung(want)
 			m.expectRows(DeadTable, 0)
 		})
+	}
+}
+
+// Such a table works as long as nothing is pruned, so the events of a repair must not fail there.
+func TestTableThatRefusesUpdates(t *testing.T) {
+	t.Parallel()
+	m := openConsumerWorld(t)
+	m.exec(`ALTER TABLE processed_events REPLICA IDENTITY NOTHING; CREATE PUBLICATION warehouse FOR TABLE processed_events`)
+	m.oldClaims("copy")
+	m.publishRepaired(m.message("copy", "", 0))
+	m.publishRepaired(m.message("new", "", 0))
+	log := m.serve(Service{}).log
+	m.settled()
+	m.expectOnce("new")
+	m.expectRows(DeadTable, 0)
+	if log.count("processed_events refuses updates") != 1 {
+		t.Errorf("want one warning:\n%s", log)
 	}
 }

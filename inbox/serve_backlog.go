@@ -24,7 +24,9 @@ func (p pruner) awaitBacklog(ctx context.Context, last uint64) error {
 	pauses := newPauses(serverFirstPause, backlogMaxPause)
 	for firstLook := true; ; firstLook = false {
 		behind, err := p.firstBehind(ctx, last)
-		if err != nil || behind == "" {
+		// The wait outlasts an outage of NATS, or a service with a long backlog would have to begin it again and again.
+		outage := err != nil && brokerDown(err)
+		if !outage && (err != nil || behind == "") {
 			return err
 		}
 		log := p.log.With("durable", behind, "through_sequence", last)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
@@ -101,6 +102,23 @@ type endingAt struct {
 
 func (s *endingAt) Info(context.Context, ...jetstream.StreamInfoOpt) (*jetstream.StreamInfo, error) {
 	return &jetstream.StreamInfo{State: jetstream.StreamState{LastSeq: s.last}}, nil
+}
+
+func TestWaitForTheBacklogOutlastsAnOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		back := time.Now().Add(time.Minute)
+		consumer := answering{info: func() (*jetstream.ConsumerInfo, error) {
+			if time.Now().Before(back) {
+				return nil, nats.ErrNoResponders
+			}
+			return &jetstream.ConsumerInfo{}, nil
+		}}
+		p := pruner{PruneConfig: PruneConfig{Stream: &endingAt{last: 9}}, consumers: []jetstream.Consumer{consumer}, log: sandbox.Logger(t)}
+		if err := p.awaitBacklog(t.Context(), 9); err != nil || time.Now().Before(back) {
+			t.Errorf("the wait ends %s before NATS is back: %v", time.Until(back), err)
+		}
+	})
 }
 
 // All nine messages are delivered, and the fifth hangs. After two and a half hours, something ends the wait.

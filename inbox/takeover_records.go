@@ -87,20 +87,20 @@ func (s *session) findRecords(ctx context.Context, events []*delivery, found rec
 	return s.findRecords(ctx, events[half:], found)
 }
 
-// recordIDs returns each event_id under which one of the events can be recorded.
-func recordIDs(events []*delivery) (ids []string) {
-	for _, d := range events {
-		ids = append(ids, d.recordID())
-		if d.mayCollide() {
-			ids = append(ids, inboxrow.Text(d.qualifiedID()))
-		}
+// recordIDs returns each event_id under which the event can be recorded.
+func (d *delivery) recordIDs() []string {
+	if d.mayCollide() {
+		return []string{d.recordID(), inboxrow.Text(d.qualifiedID())}
 	}
-	return ids
+	return []string{d.recordID()}
 }
 
 // readRecords reads inbox_held before processed_events, because that is the way in which an event moves.
 func (s *session) readRecords(ctx context.Context, events []*delivery, found records) error {
-	ids := recordIDs(events)
+	var ids []string
+	for _, d := range events {
+		ids = append(ids, d.recordIDs()...)
+	}
 	statements := &pgx.Batch{}
 	claimsQuery := bareClaimsSelect
 	if s.extended {

@@ -75,8 +75,6 @@ func testRenewal(t *testing.T, db *pgxpool.Pool, js jetstream.JetStream) {
 	sandbox.WaitFor(t, time.Minute, "the id is renewed", func() (bool, error) {
 		return count(t, db, `processed_events WHERE processed_at < now() - interval '1 hour'`) == 0, nil
 	})
-	_, err = db.Exec(t.Context(), `DELETE FROM processed_events WHERE event_id = 'copy'`)
-	check(t, err)
 }
 
 func TestWatermill(t *testing.T) {
@@ -124,7 +122,7 @@ func TestFastStream(t *testing.T) {
 	check(t, stream.DeleteConsumer(t.Context(), "shipping"))
 	check(t, pgx.BeginFunc(t.Context(), db, func(tx pgx.Tx) error { return Place(t.Context(), tx, "ann") }))
 	sandbox.WaitFor(t, time.Minute, "the service recreates its consumer", func() (bool, error) {
-		return count(t, db, "processed_events") == 6, nil
+		return count(t, db, "processed_events") == 7, nil
 	})
 	if n := count(t, db, "shipments"); n != 5 {
 		t.Errorf("%d shipments, want 5", n)
