@@ -139,7 +139,7 @@ func ensureConsumer(
 	all := union(present, everything(filterOf(want)))
 	if !slices.Equal(all, present) {
 		have = withFilter(have, all)
-		if consumer, err = stream.UpdateConsumer(ctx, have); err != nil {
+		if consumer, err = updateConsumer(ctx, stream, have); err != nil {
 			return nil, err
 		}
 		log.Info("added subjects to the JetStream consumer, from its present position on", "subjects", all)
@@ -170,6 +170,18 @@ func findOrCreateConsumer(
 	}
 	log.Info("created the JetStream consumer", "subjects", filterOf(want))
 	return consumer, nil
+}
+
+// updateConsumer changes a consumer, and returns it as it is afterwards.
+//
+// A server that has restarted answers a consumer's first update with the settings from before the update. If those have
+// no list of subjects, the client concludes that the server does not support one, although the update has succeeded.
+func updateConsumer(ctx context.Context, stream jetstream.Stream, c jetstream.ConsumerConfig) (jetstream.Consumer, error) {
+	_, err := stream.UpdateConsumer(ctx, c)
+	if err != nil && !errors.Is(err, jetstream.ErrConsumerMultipleFilterSubjectsNotSupported) {
+		return nil, err
+	}
+	return stream.Consumer(ctx, c.Durable)
 }
 
 // differences describes how a consumer's settings differ from the wanted ones, as far as they decide which events Run

@@ -40,5 +40,5 @@ func completeFilter(
 		return consumer, nil
 	}
 	delete(have.Metadata, filterPendingKey)
-	return stream.UpdateConsumer(ctx, withFilter(have, union(deferred, everything(filterOf(want)))))
+	return updateConsumer(ctx, stream, withFilter(have, union(deferred, everything(filterOf(want)))))
 }
