@@ -36,6 +36,10 @@ type observation struct {
 
 func subjectsOf(info *jetstream.ConsumerInfo) []string { return filterOf(info.Config) }
 
+func positionOf(info *jetstream.ConsumerInfo) inboxrow.Position {
+	return inboxrow.Position{Sequence: info.Delivered.Stream, At: info.TimeStamp}
+}
+
 func sameFilter(a, b *jetstream.ConsumerInfo) bool { return slices.Equal(subjectsOf(a), subjectsOf(b)) }
 
 // addTo adds the observation to a history. It adds the first position with each call, because a restore of the database
@@ -45,7 +49,7 @@ func (o observation) addTo(h *inboxrow.History) {
 		h.Filters = []inboxrow.Filter{{Subjects: subjectsOf(o.first)}}
 	}
 	for _, info := range []*jetstream.ConsumerInfo{o.first, o.last} {
-		h.AddPosition(subjectsOf(info), inboxrow.Position{Sequence: info.Delivered.Stream, At: info.TimeStamp})
+		h.AddPosition(subjectsOf(info), positionOf(info))
 	}
 	h.CaughtUp = max(h.CaughtUp, o.caughtUp)
 }

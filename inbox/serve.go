@@ -165,7 +165,7 @@ func (s Service) runOnStream(
 	if err != nil {
 		return err
 	}
-	consumers, err := ensureConsumers(ctx, stream, wanted, start, log)
+	consumers, err := ensureConsumers(ctx, ownDB, stream, wanted, start, log)
 	if err != nil {
 		return withRefusal(nc, err)
 	}

@@ -80,10 +80,11 @@ func (s Service) openStream(ctx context.Context, nc *nats.Conn, log *slog.Logger
 
 // ensureConsumers calls ensureConsumer for each wanted consumer.
 func ensureConsumers(
-	ctx context.Context, stream jetstream.Stream, wanted []jetstream.ConsumerConfig, start recordedStart, log *slog.Logger,
+	ctx context.Context, db DB, stream jetstream.Stream, wanted []jetstream.ConsumerConfig, start recordedStart,
+	log *slog.Logger,
 ) (consumers []jetstream.Consumer, err error) {
 	for _, want := range wanted {
-		consumer, err := ensureConsumer(ctx, stream, want, start, log.With("durable", want.Durable))
+		consumer, err := ensureConsumer(ctx, db, stream, want, start, log.With("durable", want.Durable))
 		if err != nil {
 			return nil, fmt.Errorf("prepare JetStream consumer %q: %w", want.Durable, err)
 		}
@@ -122,29 +123,24 @@ func canHave(stream jetstream.StreamConfig, subject string) bool {
 
 // ensureConsumer creates a consumer, or adds the wanted subjects to the one that exists.
 func ensureConsumer(
-	ctx context.Context, stream jetstream.Stream, want jetstream.ConsumerConfig, start recordedStart, log *slog.Logger,
+	ctx context.Context, db DB, stream jetstream.Stream, want jetstream.ConsumerConfig, start recordedStart,
+	log *slog.Logger,
 ) (jetstream.Consumer, error) {
-	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	asking, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
-	consumer, err := findOrCreateConsumer(ctx, stream, start.applyTo(want), log)
+	consumer, err := findOrCreateConsumer(asking, stream, start.applyTo(want), log)
 	if err != nil {
 		return nil, err
 	}
-	consumer, err = completeFilter(ctx, stream, consumer, want)
+	consumer, err = completeFilter(asking, stream, consumer, want)
 	if err != nil {
 		return nil, err
 	}
-	have := consumer.CachedInfo().Config
-	present := everything(filterOf(have))
-	all := union(present, everything(filterOf(want)))
-	if !slices.Equal(all, present) {
-		have = withFilter(have, all)
-		if consumer, err = updateConsumer(ctx, stream, have); err != nil {
-			return nil, err
-		}
-		log.Info("added subjects to the JetStream consumer, from its present position on", "subjects", all)
+	consumer, err = widenFilter(ctx, db, stream, consumer, filterOf(want), log)
+	if err != nil {
+		return nil, err
 	}
-	if found := differences(have, want); len(found) > 0 {
+	if found := differences(consumer.CachedInfo().Config, want); len(found) > 0 {
 		log.Warn("the JetStream consumer has other settings than this service, and keeps them: nats consumer edit changes them",
 			"differences", strings.Join(found, "; "))
 	}

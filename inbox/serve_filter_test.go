@@ -38,7 +38,7 @@ func TestFilterOfAnExistingConsumer(t *testing.T) {
 		m.must(err)
 		wanted := withFilter(ConsumerConfig(m.name), strings.Fields(c.wanted))
 		for range 2 { // the next replica finds nothing left to do
-			_, err = ensureConsumer(t.Context(), m.stream, wanted, recordedStart{}, (&logBuffer{}).logger())
+			_, err = ensureConsumer(t.Context(), m.pool, m.stream, wanted, recordedStart{}, (&logBuffer{}).logger())
 			m.must(err)
 			filter := slices.Sorted(slices.Values(filterOf(m.consumerConfig(m.name))))
 			if got := strings.Join(filter, " "); got != c.want {
@@ -140,7 +140,7 @@ func TestFailedChangeOfAFilterIsAnError(t *testing.T) {
 	for _, existing := range []jetstream.ConsumerConfig{deferred, withFilter(ConsumerConfig(m.name), []string{"*.a"})} {
 		_, err := m.stream.UpdateConsumer(t.Context(), existing)
 		m.must(err)
-		_, err = ensureConsumers(t.Context(), frozenStream{m.stream}, wanted, recordedStart{}, (&logBuffer{}).logger())
+		_, err = ensureConsumers(t.Context(), m.pool, frozenStream{m.stream}, wanted, recordedStart{}, (&logBuffer{}).logger())
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("with the filter %q, the error is %v", filterOf(existing), err)
 		}

@@ -60,7 +60,7 @@ func TestFirstUpdateAfterARestartOfNATS(t *testing.T) {
 		wanted := []jetstream.ConsumerConfig{
 			config("second", "*.a *.b"), config("third", "*.a *.b *.c"), config("wider", "*.a.*"), config("deferred", "*.a *.b"),
 		}
-		consumers, err := ensureConsumers(t.Context(), m.stream, wanted, recordedStart{}, (&logBuffer{}).logger())
+		consumers, err := ensureConsumers(t.Context(), m.pool, m.stream, wanted, recordedStart{}, (&logBuffer{}).logger())
 		m.must(err)
 		for i, want := range wanted {
 			if got := subjectsOf(consumers[i].CachedInfo()); !slices.Equal(got, filterOf(want)) {

@@ -43,6 +43,9 @@ func (c *Consumer) Subjects() []string {
 // Created returns when the consumer was created.
 func (c *Consumer) Created() time.Time { return c.info.Created }
 
+// Metadata returns the value of a key of the consumer's metadata, or "".
+func (c *Consumer) Metadata(key string) string { return c.info.Config.Metadata[key] }
+
 // Oldest returns the event's id and the aggregate of the oldest message that the consumer has not acked. Each is empty
 // if that message lacks it, or if there is no such message.
 func (c *Consumer) Oldest() (eventID, aggregateID string) { return c.oldestEvent, c.oldestAggregate }

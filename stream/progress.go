@@ -43,6 +43,15 @@ func (c *Consumer) AssumeStart(at time.Time) {
 	}
 }
 
+// startDelay is the longest time that is assumed between a consumer's creation and its start.
+const startDelay = 10 * time.Second
+
+// MayBeginAfter reports whether the consumer was created for new messages, shortly before m was stored. A cluster
+// chooses such a consumer's start only when that has elected a leader, and does not tell which message it has chosen.
+func (c *Consumer) MayBeginAfter(m *Message) bool {
+	return c.info.Config.DeliverPolicy == "new" && m.StoredAt.Before(c.info.Created.Add(startDelay))
+}
+
 // Progress returns how far the consumer is with a message.
 func (c *Consumer) Progress(m *Message) Progress {
 	if filters := c.Subjects(); len(filters) > 0 && !Covered(filters, m.Subject) && !c.Unavailable {

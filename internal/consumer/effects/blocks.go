@@ -85,6 +85,7 @@ func (b *Balance) Tally(
 func (b *Balance) from(sequence uint64) *Balance {
 	part := newBalance(b.Name)
 	part.names = b.names
+	part.hasStart = b.hasStart
 	// Without a recorded horizon, only a scan of all records tells a lost event from an unknown one. That is too much
 	// for each block, so any record may have been pruned, and all such faults count as unknown.
 	part.possible = &Horizon{Before: time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)}

@@ -83,10 +83,12 @@ func (r *Report) addConsumer(ctx context.Context, db *Database, c stream.Consume
 	if err != nil {
 		return err
 	}
+	b := r.balance(name)
 	if start != nil {
 		c.AssumeStart(start.At)
+		b.hasStart = true
 	}
-	r.balance(name).add(c, history, first)
+	b.add(c, history, first)
 	return nil
 }
 

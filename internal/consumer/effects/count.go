@@ -49,6 +49,13 @@ func (b *Balance) progress(m *stream.Message, hasRecord bool) (best reach, acked
 	return best, acked
 }
 
+// mayBeginAfter reports whether each JetStream consumer that a message concerns may have begun behind it. The first
+// record cannot show where it has begun, because a restore removes that record, too.
+func (b *Balance) mayBeginAfter(m *stream.Message) bool {
+	beganBefore := func(d *durable) bool { return d.concerns(m) && !d.MayBeginAfter(m) }
+	return !b.hasStart && !slices.ContainsFunc(b.readers, beganBefore)
+}
+
 // settle looks the pending messages up in the database, and counts each by its state. With Options.Redeliver it also
 // discards the rolled-back events and redelivers the lost ones. If it succeeds, no message is pending afterwards.
 func (b *Balance) settle(ctx context.Context, reader *stream.Reader, db *Database, o Options) error {
@@ -89,6 +96,9 @@ func (b *Balance) countPending(
 		case record.exists():
 			state = record.State
 		case reach == outside: // it was never meant for this consumer
+			continue
+		case acked && b.mayBeginAfter(m):
+			b.BeforeStart++
 			continue
 		case reach == filtered:
 			state = Filtered

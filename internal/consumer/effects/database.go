@@ -56,7 +56,8 @@ const (
 		(SELECT consumer FROM inbox_discarded WHERE consumer = $1 ORDER BY event_id LIMIT 1)`
 )
 
-// History returns what inbox.Run has recorded of a JetStream consumer. Its names begin with the given one.
+// History returns what package inbox has recorded of a JetStream consumer, in the database and in the consumer's
+// metadata. Its names begin with the given one.
 func (db *Database) History(ctx context.Context, c *stream.Consumer, name string) (inboxrow.History, error) {
 	var column []byte
 	if db.history {
@@ -66,6 +67,8 @@ func (db *Database) History(ctx context.Context, c *stream.Consumer, name string
 		}
 	}
 	h := inboxrow.ParseHistory(column, c.Created())
+	now := inboxrow.Position{Sequence: c.DoneThrough(), At: c.At}
+	h.Filters = h.WithCopy(c.Metadata(inboxrow.CopyKey), c.Subjects(), now)
 	h.Names = append([]string{name}, slices.DeleteFunc(h.Names, func(earlier string) bool { return earlier == name })...)
 	return h, nil
 }

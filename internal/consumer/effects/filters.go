@@ -56,7 +56,7 @@ func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
 		c.begun++
 	}
 	next := c.nextSubjects()
-	if beforeAllRecords := c.begun == 0; beforeAllRecords {
+	if c.unrecorded(m) {
 		if matches(next, m) {
 			return perhaps
 		}
@@ -74,6 +74,15 @@ func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
 		return perhaps
 	}
 	return c.leftOut(m)
+}
+
+// unrecorded reports whether a message precedes all recorded filters, or lies in a gap between two of them.
+func (c *filterCursor) unrecorded(m *stream.Message) bool {
+	if c.begun == 0 {
+		return true
+	}
+	gapFollows := c.begun < len(c.recorded) && c.recorded[c.begun].AfterGap
+	return gapFollows && m.Sequence > c.recorded[c.begun-1].Last.Sequence
 }
 
 // nextSubjects returns the filter that follows those that have begun: the next recorded one, or else the present one.

@@ -70,6 +70,7 @@ type Balance struct {
 	Discarded    uint64   `json:"discarded"`      // of the rolled back, by inbox redeliver
 
 	names            []string         // Name, and those that it had before
+	hasStart         bool             // inbox.Serve has recorded its start
 	readers          []*durable       // its JetStream consumers
 	pending          []stream.Message // up to a chunk that take has kept, and that settle has yet to look up
 	transactions     []Transaction    // one for each pending message

@@ -24,6 +24,10 @@ type Filter struct {
 	Subjects []string `json:"subjects"`       // sorted; none: all
 	First    Position `json:"first,omitzero"` // zero: since the consumer was created
 	Last     Position `json:"last,omitzero"`
+
+	// AfterGap means that nothing is known of the time between the former filter and this one. Only the result of
+	// [History.WithCopy] has such a filter.
+	AfterGap bool `json:"after_gap,omitempty"`
 }
 
 // Position is a consumer's position at one moment.
@@ -39,8 +43,7 @@ const mostFilters = 100
 // NULL, malformed, or about another consumer of the same name.
 func ParseHistory(column []byte, created time.Time) History {
 	var h History
-	// An older NATS server reports a slightly later time after its first restart.
-	if json.Unmarshal(column, &h) != nil || h.Created.Sub(created).Abs() > time.Second {
+	if json.Unmarshal(column, &h) != nil || !sameCreation(h.Created, created) {
 		return History{Created: created}
 	}
 	return h
@@ -79,6 +82,16 @@ func (h *History) AddPosition(subjects []string, seen Position) {
 	if h.endsBefore(seen.At) { // the filter has changed; an older position with other subjects is ignored
 		h.Filters = append(h.Filters, Filter{Subjects: subjects, First: seen, Last: seen})
 		h.Filters = h.Filters[max(0, len(h.Filters)-mostFilters):]
+	}
+}
+
+// AddLastPosition is AddPosition for a filter that is about to change. It notes the time even if nothing was delivered
+// since the former position.
+func (h *History) AddLastPosition(subjects []string, seen Position) {
+	h.AddPosition(subjects, seen)
+	then := h.filterAt(seen.At)
+	if then != nil && slices.Equal(then.Subjects, subjects) && seen.At.After(then.Last.At) {
+		then.Last.At = seen.At
 	}
 }
 

@@ -3,9 +3,9 @@
 //
 // # Tests
 //
-// Its tests are in other packages:
+// Most of its tests are in other packages:
 //
-//	go test ./internal/app -run 'Inbox|VerifyFollows|TheStart|RecordedStart'
+//	go test ./internal/app -run 'Inbox|Effects|VerifyFollows|TheStart|RecordedStart'
 package inboxrow
 
 import (
