@@ -90,6 +90,8 @@ func watchAlertTests() []alertTest {
 		{"InboxWatcherBlind", "a failover of four minutes", []string{blindInbox + "0x19 1x7 0x100"}, 15, 0, 0},
 		{"InboxConsumerMissing", "until the service is retired", []string{watched("missing_consumers", "a", "0x19 1x39 stale")}, 14, 15, 30},
 		{"InboxConsumerMissing", "a replay", []string{watched("missing_consumers", "a", "0x19 1x7 0x100")}, 15, 0, 0},
+		{"InboxIDsForgotten", "until the messages expire", []string{watched("forgotten_seconds", "a", "0x19 1200-30x39 0x60")}, 14, 15, 30},
+		{"InboxIDsForgotten", "the clocks differ by four minutes", []string{watched("forgotten_seconds", "a", "0x19 240-30x7 0x100")}, 15, 0, 0},
 		{"InboxSweepStalled", "until it moves", []string{idle + "0x19 30+30x59 0x40"}, 24, 25, 40},
 		{"InboxSweepStalled", "it moves every ten minutes", []string{idle + strings.Repeat("0+30x19 ", 6)}, 30, 0, 0},
 		{"InboxSweepUnfinished", "a new pod begins again after half an hour", []string{

@@ -67,6 +67,15 @@ groups:
           description: Start the service, which creates it again. If the service is retired, delete its rows from inbox_consumers.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-missing
 
+      - alert: InboxIDsForgotten
+        expr: max by (cluster, namespace, job, stream, consumer) (inbox_forgotten_seconds) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A recreated consumer of service {{ $labels.consumer }} would apply messages of stream {{ $labels.stream }} that have no record
+          description: Do not recreate or reset its JetStream consumer. Keep ids for longer than the stream's max_age. The runbook says when to silence this.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#ids-forgotten
+
       - alert: InboxSweepStalled
         expr: inbox_sweep_idle_seconds > 0
         for: 15m

@@ -31,6 +31,7 @@ var (
 	unknownEffects    = gauge{"inbox_unknown_effects", "Acked messages without a record, which may have been pruned.", byService}
 	uncheckedMessages = gauge{"inbox_unchecked_messages", "Sequences of the stream that wait for their comparison.", byService}
 	missingConsumers  = gauge{"inbox_missing_consumers", "JetStream consumers that the service lacks; 1 if it has none.", byService}
+	forgottenSeconds  = gauge{"inbox_forgotten_seconds", "How far pruning has passed the stream's first message.", byService}
 	checkedTimestamp  = gauge{"inbox_checked_timestamp_seconds", "When the consumer's newest acks were last checked.", byDurable}
 
 	sweepIdle = gauge{"inbox_sweep_idle_seconds", "How long the sweep has made no progress; 0 without a sweep.", byStream}
@@ -82,6 +83,7 @@ func (out series) addStream(s streamReport) {
 func (out series) addService(s streamReport, service serviceReport) {
 	out.add(missingConsumers, float64(len(service.missingPartitions)), service.name, s.name)
 	out.add(uncheckedMessages, float64(service.Unchecked), service.name, s.name)
+	out.add(forgottenSeconds, service.forgotten.Seconds(), service.name, s.name)
 	if service.faulty() || service.Swept { // an earlier 0 would let a restart end the alert
 		out.add(lostEffects, float64(service.Lost), service.name, s.name)
 		out.add(unknownEffects, float64(service.Unknown), service.name, s.name)

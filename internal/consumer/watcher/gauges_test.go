@@ -1,12 +1,15 @@
 package watcher
 
 import (
+	"math"
 	"net/http"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
 func (s *scene) read(path string) string {
@@ -32,6 +35,36 @@ func TestGaugesOfTheTables(t *testing.T) {
 	if got := s.round()["held_overdue_seconds"]; got < 3600 {
 		t.Errorf("overdue for %v s", got)
 	}
+}
+
+// The stream has no max_age, so the test can put the horizon anywhere beside its first message.
+func TestForgottenSeconds(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.exec(`UPDATE inbox_horizons SET pruned_before = now()`)
+	s.expect(gauges{"forgotten_seconds": 0}) // the stream is empty
+	s.handle(3)
+	stored, err := s.js.Stream(t.Context(), s.stream)
+	s.check(err)
+	first := stored.CachedInfo().State.FirstTime
+	for name, c := range map[string]struct {
+		horizon *time.Time
+		want    float64
+	}{
+		"never pruned":  {nil, 0},
+		"the checklist": {new(first.Add(-4 * 24 * time.Hour)), 0},
+		"the lowest age, with a database whose clock is a minute ahead": {&first, 0},
+		"too early": {new(first.Add(time.Hour)), 3600},
+	} {
+		s.exec(`UPDATE inbox_horizons SET pruned_before = $1`, c.horizon)
+		if got, shown := s.round()["forgotten_seconds"]; !shown || math.Round(got) != c.want || got > c.want {
+			t.Errorf("%s: %v s are forgotten, want %v", name, got, c.want)
+		}
+	}
+
+	s.exec(`UPDATE inbox_horizons SET pruned_before = $1`, first.Add(time.Hour))
+	s.exec(`INSERT INTO inbox_consumers VALUES ($1, 'billing start', 'billing', $2)`, s.stream, inboxrow.Start{At: first}.String())
+	s.expect(gauges{"forgotten_seconds": 0})
 }
 
 func TestRulesAndManualNameTheGauges(t *testing.T) {

@@ -17,10 +17,11 @@ const lookTimeout = time.Minute
 // has had its commit.
 type look struct {
 	*effects.Report
-	reader   *stream.Reader
-	records  *effects.Database
-	views    map[string]schedule.View // by service
-	wentBack bool                     // since the beginning of the latest round
+	reader    *stream.Reader
+	records   *effects.Database
+	views     map[string]schedule.View // by service
+	forgotten map[string]time.Duration // by service
+	wentBack  bool                     // since the beginning of the latest round
 }
 
 func (s *streamWatch) look(ctx context.Context) (*look, error) {
@@ -30,7 +31,7 @@ func (s *streamWatch) look(ctx context.Context) (*look, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &look{views: map[string]schedule.View{}}
+	l := &look{views: map[string]schedule.View{}, forgotten: map[string]time.Duration{}}
 	if l.records, err = effects.Open(ctx, s.database.conn, s.name); err != nil {
 		return nil, err
 	}
@@ -49,6 +50,9 @@ func (s *streamWatch) look(ctx context.Context) (*look, error) {
 	}
 	for _, b := range l.Consumers {
 		l.views[b.Name] = schedule.View{Basis: server + b.Basis(), First: state.FirstSeq, Last: state.LastSeq, Acked: b.Acked()}
+		if l.forgotten[b.Name], err = b.Forgotten(ctx, l.records, state); err != nil {
+			return nil, err
+		}
 	}
 	return l, nil
 }

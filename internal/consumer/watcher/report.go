@@ -32,7 +32,8 @@ type serviceReport struct {
 	name              string
 	durables          []string
 	missingPartitions []string
-	acked             uint64 // the highest sequence up to which one of its JetStream consumers has acked everything
+	forgotten         time.Duration // see effects.Balance.Forgotten
+	acked             uint64        // the highest sequence up to which one of its JetStream consumers has acked everything
 }
 
 func (s serviceReport) faulty() bool { return s.Lost+s.Unknown > 0 }

@@ -104,6 +104,7 @@ func (s *streamWatch) report(l *look) streamReport {
 			name:              b.Name,
 			durables:          b.Durables,
 			missingPartitions: b.MissingPartitions,
+			forgotten:         l.forgotten[b.Name],
 			acked:             slices.Max(slices.Collect(maps.Values(b.Acked()))),
 		})
 	}
