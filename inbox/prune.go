@@ -28,6 +28,8 @@ type PruneConfig struct {
 	// NoReplay promises that nobody will recreate the consumer or move it back, and that no other consumer has this
 	// Name. Without it every message in the stream can be delivered again, and a stream without a max age keeps all of
 	// them. With it, Prune reads a message, for which the NATS user needs $JS.API.DIRECT.GET.<stream>.
+	//
+	// The watcher then warns with InboxIDsForgotten. Silence that for this Name, as long as the promise holds.
 	NoReplay bool
 }
 

@@ -282,3 +282,35 @@ func TestVerifyExcusesTheFirstSecondsOfANewConsumer(t *testing.T) {
 	b.exec(`INSERT INTO inbox_consumers VALUES ($1, 'billing start', 'billing', $2)`, b.stream, inboxrow.Start{At: time.Now()}.String())
 	b.expect("", exitVerdict, effectCounts{effects.Handled: 1, effects.Lost: 1})
 }
+
+// The test plays a consumer without package inbox, whose filters nothing records.
+func TestEffectsOfASubjectAddedInAnotherLanguage(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := newWorld(t)
+	b := newBilling(w, w.database, jetstream.ConsumerConfig{Durable: "billing"})
+	b.exec(`INSERT INTO inbox_horizons VALUES ('billing')`)
+	filter := func(topics ...string) {
+		config := jetstream.ConsumerConfig{Durable: "billing", FilterSubjects: b.filterConfig(topics...).FilterSubjects}
+		_, err := b.js().UpdateConsumer(t.Context(), b.stream, config)
+		b.check(err)
+	}
+	filter("placed")
+	for _, topic := range []string{"refunded", "placed"} {
+		_, err := b.js().Publish(t.Context(), strings.ToLower(b.stream)+"."+topic, nil, jetstream.WithMsgID(topic))
+		b.check(err)
+	}
+	message, err := b.consumer.Next()
+	b.check(err)
+	b.exec(`INSERT INTO processed_events (consumer, event_id) VALUES ('billing', 'placed')`)
+	b.check(message.DoubleAck(t.Context()))
+	b.expect("", exitOK, effectCounts{effects.Handled: 1})
+
+	filter("placed", "refunded")
+	b.expect("", exitVerdict, effectCounts{effects.Handled: 1, effects.Lost: 1})
+	b.exec(b.statementOf("any-language.md", "VALUES ('shipping', now())"))
+	b.expect("", exitOK, effectCounts{effects.Handled: 1, effects.Pruned: 1})
+	watcher := b.startWatcher("--listen=127.0.0.1:0")
+	watcher.awaitSeries(`inbox_lost_effects.* 0`)
+	watcher.awaitSeries(`inbox_forgotten_seconds.* [0-9.]*[1-9][0-9.]*`)
+}
