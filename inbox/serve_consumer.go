@@ -177,7 +177,7 @@ func updateConsumer(ctx context.Context, stream jetstream.Stream, c jetstream.Co
 	if err != nil && !errors.Is(err, jetstream.ErrConsumerMultipleFilterSubjectsNotSupported) {
 		return nil, err
 	}
-	return stream.Consumer(ctx, c.Durable)
+	return untilKnown(ctx, func(ctx context.Context) (jetstream.Consumer, error) { return stream.Consumer(ctx, c.Durable) })
 }
 
 // differences describes how a consumer's settings differ from the wanted ones, as far as they decide which events Run

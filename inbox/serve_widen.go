@@ -38,21 +38,22 @@ func widenFilter(
 	}
 
 	// An update overwrites what another replica has added since the consumer was read, so it follows a read at once.
-	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	asking, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
-	if info, err = consumer.Info(ctx); err != nil {
+	closed := info
+	if info, err = untilKnown(asking, consumer.Info); err != nil {
 		return nil, err
 	}
-	config, wider := widened(info.Config, wanted)
-	if !wider {
-		return consumer, nil
+	if !sameFilter(closed, info) { // that replica's change is not among filters
+		return widenFilter(ctx, db, stream, consumer, wanted, log)
 	}
+	config, _ := widened(info.Config, wanted)
 	if len(filters) > 0 { // without a history, nothing shows that the added subjects were never in the filter
 		now := positionOf(info)
 		filters = append(filters, inboxrow.Filter{Subjects: filterOf(config), First: now, Last: now})
 		config.Metadata = withCopy(config.Metadata, inboxrow.History{Created: info.Created, Filters: filters})
 	}
-	if consumer, err = updateConsumer(ctx, stream, config); err != nil {
+	if consumer, err = updateConsumer(asking, stream, config); err != nil {
 		return nil, err
 	}
 	log.Info("added subjects to the JetStream consumer, from its present position on", "subjects", everything(filterOf(config)))

@@ -89,7 +89,7 @@ func TestTwoReplicasWidenAtOnce(t *testing.T) {
 	m := openConsumerWorld(t)
 	for name, c := range map[string]struct{ other, filter, copied string }{
 		"same":  {"b", "a b", "a, a b"},
-		"other": {"c", "a b c", "a, a b c"},
+		"other": {"c", "a b c", "a, a c, a b c"},
 	} {
 		config := func(subjects ...string) jetstream.ConsumerConfig { return withFilter(ConsumerConfig(name), subjects) }
 		m.withHistory(config("a"))

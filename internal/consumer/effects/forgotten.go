@@ -8,18 +8,29 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// Forgotten returns how far the consumer's recorded horizon lies after the stream's first message, or 0. The messages
-// in between need no record any more, and a JetStream consumer that is created again would apply those without one.
-func (b *Balance) Forgotten(ctx context.Context, db *Database, s stream.State) (time.Duration, error) {
-	// With a recorded start, inbox.Serve creates each JetStream consumer behind the horizon.
-	if s.Messages == 0 || b.hasStart {
-		return 0, nil
+// Forgotten returns for each service how far its recorded horizon lies after the stream's first message, or 0. The
+// messages in between need no record any more, and a JetStream consumer that is created again would apply those without
+// one. That is most urgent for a service whose JetStream consumer is gone.
+func (r *Report) Forgotten(ctx context.Context, db *Database, s stream.State) (map[string]time.Duration, error) {
+	namesOf := map[string][]string{}
+	for _, name := range r.Gone {
+		namesOf[name] = []string{name}
 	}
-	h, err := db.recordedHorizon(ctx, b.names)
-	if err != nil {
-		return 0, fmt.Errorf("find how far consumer %q has pruned: %w", b.Name, err)
+	for _, b := range r.Consumers {
+		namesOf[b.Name] = b.names
 	}
-	// The lowest age that inbox.Prune allows has the margin already. Counting it again would warn of a healthy service.
-	prunedBefore := h.Before.Add(-clockMargin)
-	return max(0, prunedBefore.Sub(s.FirstTime)), nil
+	forgotten := map[string]time.Duration{}
+	if s.Messages == 0 {
+		return forgotten, nil
+	}
+	for name, names := range namesOf {
+		h, err := db.recordedHorizon(ctx, names)
+		if err != nil {
+			return nil, fmt.Errorf("find how far consumer %q has pruned: %w", name, err)
+		}
+		// The lowest age that inbox.Prune allows has the margin already. Counting it again would warn of a healthy service.
+		prunedBefore := h.Before.Add(-clockMargin)
+		forgotten[name] = max(0, prunedBefore.Sub(s.FirstTime))
+	}
+	return forgotten, nil
 }

@@ -74,6 +74,7 @@ func (out series) addStream(s streamReport) {
 	out.add(sweepIdle, s.sweepIdle.Seconds(), s.name)
 	for _, name := range s.gone {
 		out.add(missingConsumers, 1, name, s.name)
+		out.add(forgottenSeconds, s.forgotten[name].Seconds(), name, s.name)
 	}
 	for _, service := range s.services {
 		out.addService(s, service)
@@ -83,7 +84,7 @@ func (out series) addStream(s streamReport) {
 func (out series) addService(s streamReport, service serviceReport) {
 	out.add(missingConsumers, float64(len(service.missingPartitions)), service.name, s.name)
 	out.add(uncheckedMessages, float64(service.Unchecked), service.name, s.name)
-	out.add(forgottenSeconds, service.forgotten.Seconds(), service.name, s.name)
+	out.add(forgottenSeconds, s.forgotten[service.name].Seconds(), service.name, s.name)
 	if service.faulty() || service.Swept { // an earlier 0 would let a restart end the alert
 		out.add(lostEffects, float64(service.Lost), service.name, s.name)
 		out.add(unknownEffects, float64(service.Unknown), service.name, s.name)

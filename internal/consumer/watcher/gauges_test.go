@@ -62,9 +62,13 @@ func TestForgottenSeconds(t *testing.T) {
 		}
 	}
 
+	// The next start of the service would create its consumer again, whatever start it has once recorded.
 	s.exec(`UPDATE inbox_horizons SET pruned_before = $1`, first.Add(time.Hour))
 	s.exec(`INSERT INTO inbox_consumers VALUES ($1, 'billing start', 'billing', $2)`, s.stream, inboxrow.Start{At: first}.String())
-	s.expect(gauges{"forgotten_seconds": 0})
+	s.check(s.js.DeleteConsumer(t.Context(), s.stream, "billing"))
+	if got := s.round(); got["missing_consumers"] != 1 || math.Round(got["forgotten_seconds"]) != 3600 {
+		t.Errorf("without its JetStream consumer: %v", got)
+	}
 }
 
 func TestRulesAndManualNameTheGauges(t *testing.T) {

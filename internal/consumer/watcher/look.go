@@ -31,7 +31,7 @@ func (s *streamWatch) look(ctx context.Context) (*look, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &look{views: map[string]schedule.View{}, forgotten: map[string]time.Duration{}}
+	l := &look{views: map[string]schedule.View{}}
 	if l.records, err = effects.Open(ctx, s.database.conn, s.name); err != nil {
 		return nil, err
 	}
@@ -50,9 +50,9 @@ func (s *streamWatch) look(ctx context.Context) (*look, error) {
 	}
 	for _, b := range l.Consumers {
 		l.views[b.Name] = schedule.View{Basis: server + b.Basis(), First: state.FirstSeq, Last: state.LastSeq, Acked: b.Acked()}
-		if l.forgotten[b.Name], err = b.Forgotten(ctx, l.records, state); err != nil {
-			return nil, err
-		}
+	}
+	if l.forgotten, err = l.Forgotten(ctx, l.records, state); err != nil {
+		return nil, err
 	}
 	return l, nil
 }

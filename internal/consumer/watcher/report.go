@@ -15,10 +15,11 @@ type report struct {
 
 // streamReport is the result of a round for one stream.
 type streamReport struct {
-	name     string
-	blind    error // why it was not checked; the other fields are then empty
-	services []serviceReport
-	gone     []string // the registered services that have no JetStream consumer
+	name      string
+	blind     error // why it was not checked; the other fields are then empty
+	services  []serviceReport
+	gone      []string                 // the registered services that have no JetStream consumer
+	forgotten map[string]time.Duration // by service, also for those that are gone; see effects.Report.Forgotten
 
 	checked   time.Time     // the beginning of the last round that has compared all due blocks; zero before one has
 	sweepIdle time.Duration // for how long the sweep has made no progress; 0 without a sweep
@@ -32,8 +33,7 @@ type serviceReport struct {
 	name              string
 	durables          []string
 	missingPartitions []string
-	forgotten         time.Duration // see effects.Balance.Forgotten
-	acked             uint64        // the highest sequence up to which one of its JetStream consumers has acked everything
+	acked             uint64 // the highest sequence up to which one of its JetStream consumers has acked everything
 }
 
 func (s serviceReport) faulty() bool { return s.Lost+s.Unknown > 0 }

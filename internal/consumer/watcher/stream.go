@@ -97,14 +97,13 @@ func (s *streamWatch) serve(ctx context.Context, l *look, queue schedule.Queue, 
 }
 
 func (s *streamWatch) report(l *look) streamReport {
-	result := streamReport{name: s.name, gone: l.Gone, checked: s.checked}
+	result := streamReport{name: s.name, gone: l.Gone, forgotten: l.forgotten, checked: s.checked}
 	for _, b := range l.Consumers {
 		result.services = append(result.services, serviceReport{
 			Totals:            s.services[b.Name].Totals(),
 			name:              b.Name,
 			durables:          b.Durables,
 			missingPartitions: b.MissingPartitions,
-			forgotten:         l.forgotten[b.Name],
 			acked:             slices.Max(slices.Collect(maps.Values(b.Acked()))),
 		})
 	}
