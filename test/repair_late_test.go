@@ -15,16 +15,11 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// countEffects runs a service that adds a row to a table without a key for each event, until the test ends.
-func (s *scene) countEffects() {
-	s.Exec(`CREATE TABLE effects (event_id text)`)
+// serveUntilTheEnd runs the service shipping with a handler, until the test ends.
+func (s *scene) serveUntilTheEnd(handle func(context.Context, pgx.Tx, inbox.Message) error) {
 	service := inbox.Service{
 		Name: "shipping", Stream: s.StreamName, DatabaseURL: s.Database, NATSURL: s.NC.Opts.Servers[0],
-		Handle: func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
-			_, err := tx.Exec(ctx, `INSERT INTO effects VALUES ($1)`, m.ID)
-			return err
-		},
-		Config: inbox.Config{Log: sandbox.Logger(s.t)},
+		Handle: handle, Config: inbox.Config{Log: sandbox.Logger(s.t)},
 	}
 	var serving sync.WaitGroup
 	serving.Go(func() {
@@ -53,7 +48,11 @@ func TestPlanOfALateRepairCountsEachEventThatDoubles(t *testing.T) {
 	const day = 24 * time.Hour
 	const longAgo = "now() - interval '12 days'"
 	s := newScene(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.MaxAge = 7 * day }})
-	s.countEffects()
+	s.Exec(`CREATE TABLE effects (event_id text)`)
+	s.serveUntilTheEnd(func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+		_, err := tx.Exec(ctx, `INSERT INTO effects VALUES ($1)`, m.ID)
+		return err
+	})
 	s.createdAt = longAgo
 	s.deliver(5)
 	s.awaitAcks()

@@ -66,6 +66,17 @@ func (s rollbackScene) rollBack(events int, between func()) []string {
 	return eventIDs(s.written-events+1, s.written)
 }
 
+// pasteTail runs a tail command as a shell would, with nothing but the address of NATS, and returns its output.
+func (s *scene) pasteTail(command string) string {
+	s.t.Helper()
+	words := strings.Fields(execute(s.t, ".", "sh", "-c", `printf '%s\n' `+withoutPlaceholder(command)))
+	var out, errs strings.Builder
+	if code := app.Run(s.Context(), words, &out, &errs, []string{"NATS_URL=" + s.NC.ConnectedUrl()}); code != 0 {
+		s.t.Fatalf("%s exits with %d:\n%s", command, code, &errs)
+	}
+	return out.String()
+}
+
 // listed pastes the only tail command of a text, and returns the ids that it prints.
 func (s rollbackScene) listed(text string) (ids []string) {
 	s.t.Helper()
@@ -73,12 +84,7 @@ func (s rollbackScene) listed(text string) (ids []string) {
 	if len(commands) != 1 {
 		s.t.Fatalf("want one tail command, got %q in:\n%s", commands, text)
 	}
-	words := strings.Fields(execute(s.t, ".", "sh", "-c", `printf '%s\n' `+withoutPlaceholder(commands[0])))
-	var out, errs strings.Builder
-	if code := app.Run(s.Context(), words, &out, &errs, []string{"NATS_URL=" + s.NC.ConnectedUrl()}); code != 0 {
-		s.t.Fatalf("%s exits with %d:\n%s", commands[0], code, &errs)
-	}
-	for line := range strings.Lines(out.String()) {
+	for line := range strings.Lines(s.pasteTail(commands[0])) {
 		var event struct{ ID string }
 		s.must(json.Unmarshal([]byte(line), &event))
 		ids = append(ids, event.ID)

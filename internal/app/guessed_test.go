@@ -85,7 +85,7 @@ func TestGuessedNamesAreNotJudged(t *testing.T) {
 		}
 		got := relay(t, o.env, command)
 		shows(t, got, "not checked", "--stream")
-		omits(t, got, "OUTBOX", "outbox.")
+		omits(t, got, "table public.outbox", "OUTBOX", "outbox.")
 		shows(t, relay(t, o.env, command+" --stream PAY"), "0 messages")
 	}
 }

@@ -118,7 +118,9 @@ func (c common) guessed() checkup.Guessed {
 	if !c.unread {
 		return checkup.Guessed{}
 	}
-	return checkup.Guessed{Stream: c.given.Stream == "", Subject: c.given.Subject == "", Fence: c.given.Fence == ""}
+	return checkup.Guessed{
+		Stream: c.given.Stream == "", Subject: c.given.Subject == "", Fence: c.given.Fence == "", Tables: len(c.given.Tables) == 0,
+	}
 }
 
 // adopt returns c with the settings of the resolved pipeline p.

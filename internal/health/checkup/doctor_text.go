@@ -86,7 +86,7 @@ func checkText(p human.OutputStyle, check DoctorCheck, nameWidth int) string {
 	return "  " + mark(p, check.Level) + name + strings.Join(lines, "\n"+strings.Repeat(" ", indent)) + "\n"
 }
 
-// doctorHeadings returns the heading of each server. That of NATS names no guess.
+// doctorHeadings returns the heading of each server. They name no guess.
 func doctorHeadings(c servers.Config, guessed Guessed) map[string]string {
 	nats := "NATS " + c.NATS.Servers()
 	if !guessed.Stream {
@@ -95,7 +95,10 @@ func doctorHeadings(c servers.Config, guessed Guessed) map[string]string {
 	if !guessed.Subject {
 		nats += ", subject " + c.Subject.String()
 	}
-	postgres := fmt.Sprintf("PostgreSQL %s, slot %s, table %s", c.Where(), c.Slot.Slot, c.Slot.TableNames())
+	postgres := fmt.Sprintf("PostgreSQL %s, slot %s", c.Where(), c.Slot.Slot)
+	if !guessed.Tables {
+		postgres += ", table " + c.Slot.TableNames()
+	}
 	return map[string]string{onPostgres: postgres, onNATS: nats}
 }
 

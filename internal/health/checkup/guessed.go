@@ -10,7 +10,7 @@ import (
 // Guessed marks the settings that are mere defaults, because they were not given and the stored set-up could not be
 // read. A default can name another service's stream, so a finding that rests on it would give false advice.
 type Guessed struct {
-	Stream, Subject, Fence bool
+	Stream, Subject, Fence, Tables bool
 }
 
 // errStreamGuessed is why a stream was not inspected.
