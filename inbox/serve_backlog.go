@@ -30,6 +30,9 @@ func (p pruner) awaitBacklog(ctx context.Context, last uint64) error {
 			return err
 		}
 		log := p.log.With("durable", behind, "through_sequence", last)
+		if outage {
+			log = p.log.With("reason", err, "through_sequence", last)
+		}
 		if firstLook {
 			log.Info("pruning waits until the stream's present messages are acked")
 		}

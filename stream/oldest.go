@@ -33,7 +33,7 @@ type searched struct {
 	from  uint64 // no earlier message of the filter waits
 	found bool   // a message of the filter was at from
 
-	// A search from there has had no answer: the last failure, and the time before which it is not repeated.
+	// A long search has had no answer: the last failure, and the time before which it is not repeated.
 	timeout error
 	retryAt time.Time
 }
@@ -193,7 +193,8 @@ func (s *search) first(ctx context.Context, r *Reader) (first Message, err error
 
 func (c *searched) skipThrough(sequence uint64) {
 	if c.from <= sequence {
-		*c = searched{from: sequence + 1}
+		c.from = sequence + 1
+		c.found = false
 	}
 }
 
@@ -225,10 +226,10 @@ const searchPause = 5 * time.Minute
 // search asks the server for the first message on r's subjects from the cursor on. A search that outlasts its request
 // would stall the writers in vain at each look, so it pauses, and the consumers stay unknown meanwhile.
 func (c *searched) search(ctx context.Context, r *Reader) (Message, error) {
-	if time.Now().Before(c.retryAt) {
+	long := r.Subjects != ">" && r.Stream.bytesFrom(c.from) > longSearchBytes
+	if long && time.Now().Before(c.retryAt) {
 		return Message{}, c.timeout
 	}
-	long := r.Subjects != ">" && r.Stream.bytesFrom(c.from) > longSearchBytes
 	m, err := r.get(ctx, query{Seq: c.from, Next: r.Subjects, once: long})
 	if !long || !errors.Is(err, context.DeadlineExceeded) {
 		return m, err

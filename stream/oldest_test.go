@@ -404,6 +404,8 @@ func TestSearchThatOutlastsItsRequestPauses(t *testing.T) {
 			t.Fatalf("a look without an answer: %v", err)
 		}
 	}
+	// An ack on another filter moves the cursor a little, which must not end the pause.
+	s.viewer.searches.byConsumer["billing"].cursors["rare"].skipThrough(1)
 	// Any other message would give too short a wait, and so end an alert.
 	if all, err := s.viewer.searches.Consumers(t.Context(), r); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("during the pause: %v, %v", all, err)

@@ -47,7 +47,7 @@ func TestRunbookFindsTheHandledEventsOfARollback(t *testing.T) {
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(steps, -1) {
 		script += block[1]
 	}
-	states := regexp.MustCompile(`(?m)^ (\S+) +\| (\w+)$`).FindAllString(execute(t, dir, "sh", "-ec", script), -1)
+	states := regexp.MustCompile(`(?m)^ (\S+) +\| ([\w ]+)$`).FindAllString(execute(t, dir, "sh", "-ec", script), -1)
 	want := []string{" " + eventID(1) + " | handled", " " + eventID(2) + " | dead", " " + eventID(3) + " | discarded"}
 	if !slices.Equal(states, want) {
 		t.Errorf("the states are %q, want %q", states, want)

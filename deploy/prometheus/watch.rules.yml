@@ -64,7 +64,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Service {{ $labels.consumer }} lacks a JetStream consumer on stream {{ $labels.stream }}
-          description: Start the service, which creates it again. If the service is retired, delete its rows from inbox_consumers.
+          description: Start the service, which creates it again, but read the runbook first if its inbox_forgotten_seconds is above 0. If the service is retired, delete its rows from inbox_consumers.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-missing
 
       - alert: InboxIDsForgotten
