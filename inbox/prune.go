@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/limits"
 )
 
 // ErrTooYoung refuses a [Prune] that could let an event take effect twice.
@@ -165,7 +168,7 @@ func (cfg PruneConfig) cutOff(ctx context.Context) (time.Time, error) {
 	if consumer.Stream != stream.Config.Name {
 		return time.Time{}, fmt.Errorf("the consumer is of stream %q, not of %q: %w", consumer.Stream, stream.Config.Name, ErrOtherStream)
 	}
-	if err := cfg.checkOlderThan(stream.Config, consumer.Config); err != nil {
+	if err := cfg.checkOlderThan(stream.Config, consumer.Config, ageMargin(ctx)); err != nil {
 		return time.Time{}, err
 	}
 	byAge := time.Now().Add(-cfg.OlderThan)
@@ -182,10 +185,17 @@ func (cfg PruneConfig) cutOff(ctx context.Context) (time.Time, error) {
 	return byAge, nil
 }
 
+// ageMargin returns by how much OlderThan must exceed the time for which an event can be delivered again.
+func ageMargin(ctx context.Context) time.Duration {
+	return cmp.Or(limits.Of(ctx).PruneMargin, pruneMargin)
+}
+
 // checkOlderThan returns ErrTooYoung if an event that was processed OlderThan ago could be delivered again.
-func (cfg PruneConfig) checkOlderThan(stream jetstream.StreamConfig, consumer jetstream.ConsumerConfig) error {
+func (cfg PruneConfig) checkOlderThan(
+	stream jetstream.StreamConfig, consumer jetstream.ConsumerConfig, margin time.Duration,
+) error {
 	outlast := func(cause string, period time.Duration) error {
-		if least := period + pruneMargin; cfg.OlderThan < least {
+		if least := period + margin; cfg.OlderThan < least {
 			return fmt.Errorf("%s %s, so OlderThan must be at least %s, not %s: %w", cause, period, least, cfg.OlderThan, ErrTooYoung)
 		}
 		return nil

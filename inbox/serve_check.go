@@ -22,7 +22,8 @@ func (s Service) checkCreation(ctx context.Context, stream jetstream.Stream, wan
 	config := stream.CachedInfo().Config
 	// If the consumer exists, the service has run before, and somebody has probably raised the stream's max age. That
 	// must not stop it.
-	if err := refuseIfMissing(ctx, stream, wanted[0].Durable, checkPruneAge(s.PruneOlderThan, config)); err != nil {
+	tooYoung := checkPruneAge(s.PruneOlderThan, config, ageMargin(ctx))
+	if err := refuseIfMissing(ctx, stream, wanted[0].Durable, tooYoung); err != nil {
 		return err
 	}
 	for _, want := range wanted {

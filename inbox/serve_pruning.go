@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/limits"
 )
 
 // The time between two prunes, each of which reads processed_events once.
@@ -18,10 +21,15 @@ const (
 	pruneAgainAfter = 10 * time.Minute // one that failed
 )
 
+// prunePeriod returns the pause after a prune that has not failed.
+func prunePeriod(ctx context.Context) time.Duration {
+	return cmp.Or(limits.Of(ctx).PrunePause, pruneEvery)
+}
+
 // checkPruneAge returns ErrTooYoung if the stream can still have the events that PruneOlderThan would prune; 0 prunes
 // nothing. It is the check of [Prune], with messages in the terms of [Service].
-func checkPruneAge(olderThan time.Duration, stream jetstream.StreamConfig) error {
-	switch least := stream.MaxAge + pruneMargin; {
+func checkPruneAge(olderThan time.Duration, stream jetstream.StreamConfig, margin time.Duration) error {
+	switch least := stream.MaxAge + margin; {
 	case olderThan == 0:
 	case stream.MaxAge == 0:
 		return fmt.Errorf("stream %q keeps its messages without a max age: give it one, or leave PruneOlderThan at 0: %w", stream.Name, ErrTooYoung)
@@ -60,12 +68,12 @@ func (p pruner) keepPruning(ctx context.Context) {
 	for wait(ctx.Done(), pause) {
 		deleted, err := p.pruneIfDue(ctx, isDue)
 		if err != nil && !errors.Is(err, context.Canceled) {
-			pause = pruneAgainAfter
+			pause = cmp.Or(limits.Of(ctx).PrunePause, pruneAgainAfter)
 			isDue = alwaysDue // the failed prune may have raised the horizon, and so would count as a recent one
 			p.log.Warn("processed_events was not pruned, trying again", "reason", err, "pause", pause)
 			continue
 		}
-		pause = pruneEvery
+		pause = prunePeriod(ctx)
 		isDue = p.noneIsRecent
 		if err == nil && deleted > 0 {
 			p.log.Info("pruned processed_events", "events", deleted)
@@ -86,7 +94,7 @@ func (p pruner) pruneIfDue(ctx context.Context, isDue dueCheck) (deleted int64, 
 		return 0, fmt.Errorf("ask for the stream: %w", err)
 	}
 	// Prune checks the age, too, but is not always due, and a replica should warn at its start.
-	if err := checkPruneAge(p.OlderThan, stream.Config); err != nil {
+	if err := checkPruneAge(p.OlderThan, stream.Config, ageMargin(ctx)); err != nil {
 		return 0, err
 	}
 	if due, err := isDue(ctx, began); err != nil || !due {
@@ -115,7 +123,7 @@ func (p pruner) noneIsRecent(ctx context.Context, at time.Time) (bool, error) {
 			return err
 		}
 		// A prune first raises the horizon to OlderThan before the moment at which it fell due.
-		return tx.QueryRow(ctx, prunedSince, p.Name, at.Add(-p.OlderThan-pruneEvery/2)).Scan(&recent)
+		return tx.QueryRow(ctx, prunedSince, p.Name, at.Add(-p.OlderThan-prunePeriod(ctx)/2)).Scan(&recent)
 	})
 	return !recent, err
 }

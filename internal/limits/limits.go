@@ -40,6 +40,11 @@ type Set struct {
 	StreamPause, StreamBackoff time.Duration
 	// WatchPause is the pause between two rounds of relay inbox watch, and WatchSweep the time for which a round sweeps.
 	WatchPause, WatchSweep time.Duration
+	// PrunePause is the pause between two prunes of inbox.Serve, also after one that has failed.
+	PrunePause time.Duration
+	// PruneMargin is by how much the age at which ids are pruned must exceed the time for which their events can return.
+	// verify and the watcher allow for the same margin when they tell a pruned id from a lost one.
+	PruneMargin time.Duration
 }
 
 type key struct{}

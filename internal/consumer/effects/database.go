@@ -188,7 +188,7 @@ func (db *Database) recordedHorizon(ctx context.Context, names []string) (h Hori
 	var before *time.Time
 	err = db.conn.QueryRow(ctx, `SELECT count(*) > 0, max(pruned_before) FROM inbox_horizons WHERE consumer = ANY ($1::text[])`, names).Scan(&h.Certain, &before)
 	if before != nil {
-		h.Before = before.Add(clockMargin)
+		h.Before = before.Add(clockMargin(ctx))
 	}
 	return h, err
 }
@@ -196,7 +196,7 @@ func (db *Database) recordedHorizon(ctx context.Context, names []string) (h Hori
 // possibleHorizon returns how far the records can have been pruned: up to the oldest one, and never the last minute.
 func (db *Database) possibleHorizon(ctx context.Context, names []string) (h Horizon, err error) {
 	err = db.conn.QueryRow(ctx, `SELECT least(min(processed_at) + make_interval(secs => $2), now() - make_interval(secs => $2))
-		FROM processed_events WHERE consumer = ANY ($1::text[])`, names, clockMargin.Seconds()).Scan(&h.Before)
+		FROM processed_events WHERE consumer = ANY ($1::text[])`, names, clockMargin(ctx).Seconds()).Scan(&h.Before)
 	return h, err
 }
 

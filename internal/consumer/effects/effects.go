@@ -11,8 +11,11 @@
 package effects
 
 import (
+	"cmp"
+	"context"
 	"time"
 
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/stream"
 )
 
@@ -55,8 +58,10 @@ type Horizon struct {
 	Certain bool      // otherwise Before is the latest time that is possible
 }
 
-// clockMargin is the difference between the clocks of NATS and PostgreSQL that inbox.Prune allows for.
-const clockMargin = time.Minute
+// clockMargin returns the difference between the clocks of NATS and PostgreSQL that inbox.Prune allows for.
+func clockMargin(ctx context.Context) time.Duration {
+	return cmp.Or(limits.Of(ctx).PruneMargin, time.Minute)
+}
 
 // judge decides the state of a message that a consumer should get. Its record decides, if it has one. An acked message
 // without a record is lost, unless pruning up to the horizon h, or a rollback of the producer's transaction t, can

@@ -29,7 +29,7 @@ func (r *Report) Forgotten(ctx context.Context, db *Database, s stream.State) (m
 			return nil, fmt.Errorf("find how far consumer %q has pruned: %w", name, err)
 		}
 		// The lowest age that inbox.Prune allows has the margin already. Counting it again would warn of a healthy service.
-		prunedBefore := h.Before.Add(-clockMargin)
+		prunedBefore := h.Before.Add(-clockMargin(ctx))
 		forgotten[name] = max(0, prunedBefore.Sub(s.FirstTime))
 	}
 	return forgotten, nil
