@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/limits"
 )
 
 const (
@@ -60,11 +61,12 @@ func (r replica) serve(ctx context.Context) error {
 	s := inbox.Service{
 		Name: r.Name, DatabaseURL: r.databaseURL, NATSURL: r.natsURL, Stream: streamName,
 		Subjects: r.subjects(), Config: r.config(), ConfigurePool: r.nameSessions, ConfigureConsumer: r.configureConsumer,
+		PruneOlderThan: r.PruneOlderThan,
 	}
 	if r.Partitions {
 		s.Subjects = []string{partitionedSubject}
 	}
-	return inbox.Serve(ctx, s)
+	return inbox.Serve(limits.With(ctx, limits.Set{PrunePause: prunePause, PruneMargin: pruneMargin}), s)
 }
 
 // run consumes with inbox.Run, like a service that has its own connections and migrates its tables at each start.

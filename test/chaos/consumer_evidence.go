@@ -93,8 +93,7 @@ func (p span) overlaps(other span) bool {
 // allServices stands for the name of a service in an absence that meets each of them.
 const allServices = ""
 
-// absences records when a service was cut off from its database, or one of its replicas was killed or frozen. A spared
-// service has only the first kind. It is safe for concurrent use.
+// absences records when a service has lacked something. It is safe for concurrent use.
 type absences struct {
 	mu        sync.Mutex
 	byService map[string][]span

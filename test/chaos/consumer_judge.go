@@ -38,8 +38,15 @@ type account struct {
 	ruling
 }
 
-// judge waits until the services have caught up, prints the account of each, and returns all that is wrong.
 func (m *market) judge(ctx context.Context, out io.Writer) error {
+	if err := m.judgeServices(ctx, out); err != nil {
+		return err
+	}
+	return m.judgeWatcher(ctx, out)
+}
+
+// judgeServices waits until the services have caught up, prints the account of each, and returns all that is wrong.
+func (m *market) judgeServices(ctx context.Context, out io.Writer) error {
 	wrong := []error{m.awaitEffects(ctx)}
 	const line = "%-20v %7v %8v %5v %6v %13v %13v %11v %14v %8v\n"
 	_, _ = fmt.Fprintf(out, line, "service", "faults", "effects", "lost", "twice", "out of order",
@@ -60,10 +67,7 @@ func (m *market) judge(ctx context.Context, out io.Writer) error {
 	}
 	_, _ = io.WriteString(out, excuses.String())
 	wrong = append(wrong, m.verify(ctx))
-	if err := errors.Join(wrong...); err != nil {
-		return err
-	}
-	return m.judgeWatcher(ctx, out)
+	return errors.Join(wrong...)
 }
 
 func (m *market) awaitEffects(ctx context.Context) error {

@@ -12,7 +12,7 @@ import (
 )
 
 const poisonMend = `UPDATE poisoned SET mended = true
-	WHERE NOT mended AND (service, event_id) IN (SELECT service, event_id FROM ever_dead)`
+	WHERE NOT mended AND NOT neglected AND (service, event_id) IN (SELECT service, event_id FROM ever_dead)`
 
 // operate is an operator who keeps mending the poisoned dead letters and asking for retries, until ctx ends. That hides
 // nothing from the judge, who reads the table ever_dead.

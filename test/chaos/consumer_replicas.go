@@ -22,9 +22,15 @@ func (m *market) startService(ctx context.Context, kind serviceKind) error {
 	s := &service{serviceKind: kind, processes: make([]*sandbox.Process, kind.Replicas)}
 	m.services = append(m.services, s)
 	m.closers = append(m.closers, s.close)
-	for i := range s.processes {
-		if err := m.restart(ctx, s, i); err != nil {
-			return err
+	return m.startReplicas(ctx, s)
+}
+
+func (m *market) startReplicas(ctx context.Context, services ...*service) error {
+	for _, s := range services {
+		for i := range s.processes {
+			if err := m.restart(ctx, s, i); err != nil {
+				return fmt.Errorf("start %s: %w", s.Name, err)
+			}
 		}
 	}
 	return nil
@@ -63,12 +69,9 @@ func (m *market) roll(ctx context.Context, s *service) error {
 }
 
 func (m *market) replace(ctx context.Context, s *service, i int) error {
-	diary := m.diary.With("consumer", s.Name, "process", s.processes[i].PID())
-	diary.Info("a replica gets SIGTERM")
-	if err := terminate(s.processes[i]); err != nil {
+	if err := m.stopReplica(s, i); err != nil {
 		return err
 	}
-	diary.Info(stoppedMessage)
 	stopped := time.Now()
 	if err := m.restart(ctx, s, i); err != nil {
 		return err
@@ -77,6 +80,27 @@ func (m *market) replace(ctx context.Context, s *service, i int) error {
 		return m.awaitStart(ctx, s, stopped)
 	}
 	return pause(ctx, 300*time.Millisecond)
+}
+
+func (m *market) stopReplica(s *service, i int) error {
+	diary := m.diary.With("consumer", s.Name, "process", s.processes[i].PID())
+	diary.Info("a replica gets SIGTERM")
+	if err := terminate(s.processes[i]); err != nil {
+		return err
+	}
+	diary.Info(stoppedMessage)
+	return nil
+}
+
+func (m *market) stopReplicas(services ...*service) error {
+	for _, s := range services {
+		for i := range s.processes {
+			if err := m.stopReplica(s, i); err != nil {
+				return fmt.Errorf("stop %s: %w", s.Name, err)
+			}
+		}
+	}
+	return nil
 }
 
 // terminate stops a replica gracefully.
@@ -93,6 +117,17 @@ func terminate(p *sandbox.Process) error {
 	case <-time.After(sandbox.Stretch(time.Minute)):
 		return fmt.Errorf("process %d does not stop", p.PID())
 	}
+}
+
+// durables names the service's JetStream consumers.
+func (s *service) durables() (all []string) {
+	if !s.Partitions {
+		return []string{s.Name}
+	}
+	for i := range consumerPartitions {
+		all = append(all, fmt.Sprint(s.Name, "-", i))
+	}
+	return all
 }
 
 // checkRunning returns an error if a replica has ended by itself. No fault of the service may be under way.

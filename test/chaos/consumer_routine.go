@@ -188,11 +188,7 @@ func (m *market) awaitStart(ctx context.Context, s *service, since time.Time) er
 // prune ages the records of events that have left the stream, since Prune allows a minute for the clocks, and deletes them.
 func (m *market) prune(ctx context.Context, s *service) error {
 	return m.withStream(ctx, func(stream jetstream.Stream) error {
-		durable := s.Name
-		if s.Partitions {
-			durable += "-0"
-		}
-		consumer, err := stream.Consumer(ctx, durable)
+		consumer, err := stream.Consumer(ctx, s.durables()[0])
 		if err != nil {
 			return err
 		}
@@ -206,6 +202,16 @@ func (m *market) prune(ctx context.Context, s *service) error {
 }
 
 func (m *market) withStream(ctx context.Context, do func(jetstream.Stream) error) error {
+	return m.withJetStream(ctx, func(js jetstream.JetStream) error {
+		stream, err := js.Stream(ctx, streamName)
+		if err != nil {
+			return err
+		}
+		return do(stream)
+	})
+}
+
+func (m *market) withJetStream(ctx context.Context, do func(jetstream.JetStream) error) error {
 	nc, err := nats.Connect(m.broker.url)
 	if err != nil {
 		return err
@@ -215,11 +221,7 @@ func (m *market) withStream(ctx context.Context, do func(jetstream.Stream) error
 	if err != nil {
 		return err
 	}
-	stream, err := js.Stream(ctx, streamName)
-	if err != nil {
-		return err
-	}
-	return do(stream)
+	return do(js)
 }
 
 // addSubject deploys a version of the filtered service that also takes refunds. It owes those that are committed afterwards.

@@ -20,6 +20,7 @@ type marketSetup struct {
 	pooled   bool // the services connect through PgBouncer
 	commits  slowness
 	services []serviceKind
+	aging    *agingPlan // nil: no id is pruned in this round
 }
 
 // serviceKind has the settings of a service. Its replicas get them as JSON.
@@ -39,6 +40,8 @@ type serviceKind struct {
 	StopTimeout time.Duration
 	EvictAfter  time.Duration
 
+	PruneOlderThan time.Duration
+
 	Slow    time.Duration // how long the handler takes for a few events
 	Commits bool          // the handler ends with "return tx.Commit(ctx)"
 
@@ -55,6 +58,8 @@ const (
 	setupDraws = iota
 	serverDraws
 	serviceDraws // and one more for each further service
+
+	wakingDraws = 100 // the same, for the faults after a repair
 )
 
 func draws(seed uint64, part int) *rand.Rand {
@@ -66,7 +71,7 @@ func oneOf[T any](random *rand.Rand, values ...T) T { return values[random.IntN(
 // drawSetup returns the set-up of a round with faults. Half of its services are spared.
 func drawSetup(seed uint64) marketSetup {
 	random := draws(seed, setupDraws)
-	return marketSetup{
+	setup := marketSetup{
 		pooled:  oneOf(random, true, true, false),
 		commits: oneOf(random, laggingStandby, laggingStandby, laggingStandby, slowDisk, slowDisk, fastCommits),
 		services: []serviceKind{
@@ -76,6 +81,14 @@ func drawSetup(seed uint64) marketSetup {
 			drawService(random, "killed-2", false),
 		},
 	}
+	if oneOf(random, false, true) {
+		setup.aging = drawAging(random, setup.services)
+		// Only a batch takes the duplicates in front of a held event along into inbox_held.
+		holder := &setup.services[random.IntN(len(setup.services))]
+		holder.Hold = true
+		holder.HandleBatch = true
+	}
+	return setup
 }
 
 func drawService(random *rand.Rand, name string, spared bool) serviceKind {
@@ -132,6 +145,9 @@ func (s marketSetup) String() string {
 	text := fmt.Sprintf("%s, and %s", path, s.commits)
 	for _, k := range s.services {
 		text += "\n" + k.String()
+	}
+	if s.aging != nil {
+		text += "\n" + s.aging.String()
 	}
 	return text
 }

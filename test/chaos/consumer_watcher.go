@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"regexp"
 	"sync"
 	"time"
 
@@ -24,12 +22,6 @@ const watchPause = 200 * time.Millisecond
 const newestRecordsDelete = `DELETE FROM processed_events WHERE (consumer, event_id) IN (
 	SELECT DISTINCT ON (consumer) consumer, event_id FROM processed_events ORDER BY consumer, processed_at DESC)`
 
-// A count is taken from the gauges, and also from the log, which has the rounds that fall between two scrapes.
-var (
-	countInGauges = regexp.MustCompile(`(?m)^inbox_(lost_effects|unknown_effects|missing_consumers)\{.*\} [^0].*$`)
-	countInLog    = regexp.MustCompile(`(?m)^.* code=(effects_lost|consumer_missing) .*$`)
-)
-
 // inboxWatcher is a process of relay inbox watch, and what its scrapes have shown.
 type inboxWatcher struct {
 	process      *sandbox.Process
@@ -38,7 +30,7 @@ type inboxWatcher struct {
 
 	// These may be read after stopScraping.
 	checks map[float64]bool // the times of the checks
-	counts []string         // each series that was above 0, with its time
+	counts []count
 }
 
 // startWatcher starts a watcher that reaches the database as the services do, and waits for its first check.
@@ -47,7 +39,7 @@ func (m *market) startWatcher(ctx context.Context) (err error) {
 	if w.addr, err = sandbox.FreeAddr(ctx); err != nil {
 		return err
 	}
-	program := rig.Relay{Limits: limits.Set{WatchPause: watchPause}}
+	program := rig.Relay{Limits: limits.Set{WatchPause: watchPause, PruneMargin: limits.Of(ctx).PruneMargin}}
 	w.process, err = program.Start(ctx, m.log,
 		"inbox", "watch", "--inbox-url", m.servicesURL, "--nats-url", m.broker.url, "--listen", w.addr)
 	if err != nil {
@@ -78,6 +70,7 @@ func (w *inboxWatcher) scrape(ctx context.Context) (string, error) {
 // keepScraping notes each count, and each value of the series checked, until ctx ends.
 func (w *inboxWatcher) keepScraping(ctx context.Context, checked string) {
 	for sleep(ctx, watchPause) {
+		asked := time.Now()
 		body, err := w.scrape(ctx)
 		if err != nil { // the watcher is starting; if it has ended, its last check fails
 			continue
@@ -85,15 +78,13 @@ func (w *inboxWatcher) keepScraping(ctx context.Context, checked string) {
 		if at, found := rig.Series(body)[checked]; found {
 			w.checks[at] = true
 		}
-		for _, count := range countInGauges.FindAllString(body, -1) {
-			w.counts = append(w.counts, time.Now().Format(clockFormat)+" "+count)
-		}
+		w.counts = append(w.counts, countsInGauges(body, span{asked, time.Now()})...)
 	}
 }
 
-// judgeWatcher follows a verdict that has found every effect in the table effects. Nobody has redelivered an event or
-// deleted a JetStream consumer, so nothing was ever lost or missing, and each count so far is false. Then it deletes
-// the newest record of each service, which the watcher must find.
+// judgeWatcher follows a verdict that has found every effect in the table effects. So no effect was ever lost, and the
+// watcher may have counted only the JetStream consumers that chaos has deleted. Then it deletes the newest record of
+// each service, which the watcher must find.
 func (m *market) judgeWatcher(ctx context.Context, out io.Writer) error {
 	// An event without an ack is not checked, and would get its record again.
 	if err := persist(ctx, "all messages are acked", func() error { return m.checkAcks(ctx) }); err != nil {
@@ -127,17 +118,6 @@ func (m *market) checkAcks(ctx context.Context) error {
 		}
 		return errors.Join(err, consumers.Err())
 	})
-}
-
-func (m *market) checkNoCounts() error {
-	log, err := os.ReadFile(m.log.Name())
-	if err != nil {
-		return err
-	}
-	return errors.Join(
-		errorIfAny("the watcher", "false counts in its gauges", m.watcher.counts),
-		errorIfAny("the watcher", "false counts in its log", countInLog.FindAllString(string(log), -1)),
-	)
 }
 
 // awaitCheck waits for a check that begins from now on, leaves no message out, and counts so many lost effects in each
@@ -181,11 +161,8 @@ func checkGauges(series map[string]float64, s *service, since time.Time, lost fl
 // checkedSeries names the series with the time of the last check, for each JetStream consumer of a service.
 func checkedSeries(s *service) (all []string) {
 	const format = "inbox_checked_timestamp_seconds{consumer=%q,durable=%q,stream=%q}"
-	if !s.Partitions {
-		return []string{fmt.Sprintf(format, s.Name, s.Name, streamName)}
-	}
-	for i := range consumerPartitions {
-		all = append(all, fmt.Sprintf(format, s.Name, fmt.Sprint(s.Name, "-", i), streamName))
+	for _, durable := range s.durables() {
+		all = append(all, fmt.Sprintf(format, s.Name, durable, streamName))
 	}
 	return all
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/sandbox"
 )
 
@@ -22,10 +23,10 @@ import (
 const consumersRate = 30
 
 // The table effects has no key, so it takes whatever the consumers do. excused has the events that a service's filter
-// may have left out. written counts the writer's events.
+// may have left out. The operator does not mend a poisoned event while it is neglected. written counts the writer's events.
 const consumerTables = `
 	CREATE TABLE effects (n bigint GENERATED ALWAYS AS IDENTITY, service text, event_id uuid, at timestamptz DEFAULT clock_timestamp());
-	CREATE TABLE poisoned (service text, event_id uuid, mended bool DEFAULT false);
+	CREATE TABLE poisoned (service text, event_id uuid, mended bool DEFAULT false, neglected bool DEFAULT false);
 	CREATE TABLE excused (service text, event_id uuid);
 	CREATE TABLE starts (service text, at timestamptz, effects bigint);
 	CREATE TABLE written AS SELECT 0 AS previous, 0 AS events;`
@@ -48,8 +49,11 @@ type market struct {
 	log      *os.File     // of all children, and of the faults
 	diary    *slog.Logger // writes to log
 	keepsLog bool         // also after a round without an error, because another program judges that round
-	absences absences
-	closers  []func() error
+	// absences tell when a service was cut off from its database, or one of its replicas was killed or frozen. A spared
+	// service has only the first kind.
+	absences  absences
+	deletions absences // of JetStream consumers, until the watcher has seen the new ones
+	closers   []func() error
 }
 
 // wreakConsumers causes faults in the consumers, or does routine work on them, and then compares their effects with
@@ -77,11 +81,21 @@ func wreakConsumers(ctx context.Context, opts options, out io.Writer) (err error
 	if err := m.open(ctx, setup); err != nil {
 		return err
 	}
-	return m.doFaults(ctx, opts, out)
+	if setup.aging != nil { // verify and the watcher would otherwise excuse each message of the round as pruned
+		ctx = limits.With(ctx, limits.Set{PruneMargin: pruneMargin})
+	}
+	return m.doFaults(ctx, opts, setup.aging, out)
 }
 
-// doFaults writes events and causes faults for the given time, and then judges. The operator works until the verdict.
-func (m *market) doFaults(ctx context.Context, opts options, out io.Writer) error {
+// round is a market by itself, or an aging one.
+type round interface {
+	causeFaults(context.Context, options) error
+	judge(context.Context, io.Writer) error
+}
+
+// doFaults writes events and causes faults for the given time, and then judges. With a plan, the faults are one step of
+// an aging round. The operator works until the verdict.
+func (m *market) doFaults(ctx context.Context, opts options, plan *agingPlan, out io.Writer) error {
 	if err := m.awaitConsumers(ctx); err != nil {
 		return err
 	}
@@ -92,30 +106,59 @@ func (m *market) doFaults(ctx context.Context, opts options, out io.Writer) erro
 		return err
 	}
 	working, stop := context.WithCancelCause(ctx)
-	var operator, round sync.WaitGroup
+	var operator sync.WaitGroup
 	defer operator.Wait()
 	defer stop(nil)
-	start := func(group *sync.WaitGroup, task func() error) {
-		group.Go(func() {
-			if err := task(); err != nil {
+	operator.Go(func() { stop(m.operate(working)) })
+	var r round = m
+	if plan != nil {
+		r = newAging(m, *plan, out)
+	}
+	if err := r.causeFaults(working, opts); err != nil {
+		return errors.Join(err, context.Cause(working))
+	}
+	m.diary.Info("the faults are over")
+	verdict := r.judge(ctx, out)
+	return errors.Join(verdict, context.Cause(working))
+}
+
+// causeFaults writes events, and troubles the servers and each service, for the given time.
+func (m *market) causeFaults(ctx context.Context, opts options) error {
+	earlier, err := m.written(ctx)
+	if err != nil {
+		return err
+	}
+	end := time.Now().Add(time.Duration(opts.seconds) * time.Second)
+	tasks := []task{
+		func(ctx context.Context) error { return m.write(ctx, earlier, opts.rate, end) },
+		func(ctx context.Context) error {
+			return m.troubleServers(ctx, draws(opts.seed, serverDraws), opts.every, end)
+		},
+	}
+	for i, s := range m.services {
+		tasks = append(tasks, func(ctx context.Context) error {
+			return m.trouble(ctx, s, draws(opts.seed, serviceDraws+i), opts.every, end)
+		})
+	}
+	return together(ctx, tasks)
+}
+
+type task func(context.Context) error
+
+// together runs tasks at the same time. The first error ends the others, and is returned.
+func together(ctx context.Context, tasks []task) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	var running sync.WaitGroup
+	for _, do := range tasks {
+		running.Go(func() {
+			if err := do(ctx); err != nil {
 				stop(err)
 			}
 		})
 	}
-	end := time.Now().Add(time.Duration(opts.seconds) * time.Second)
-	start(&operator, func() error { return m.operate(working) })
-	start(&round, func() error { return m.write(working, opts.rate, end) })
-	start(&round, func() error { return m.troubleServers(working, draws(opts.seed, serverDraws), opts.every, end) })
-	for i, s := range m.services {
-		start(&round, func() error { return m.trouble(working, s, draws(opts.seed, serviceDraws+i), opts.every, end) })
-	}
-	round.Wait()
-	if err := context.Cause(working); err != nil {
-		return err
-	}
-	m.diary.Info("the faults are over")
-	verdict := m.judge(ctx, out)
-	return errors.Join(verdict, context.Cause(working))
+	running.Wait()
+	return context.Cause(ctx)
 }
 
 // open starts the servers, the relay and the services.
