@@ -10,6 +10,7 @@ import (
 )
 
 // TestConsumers plays one short round. Its seed draws PgBouncer and a lagging standby, and restarts PostgreSQL.
+// .ci/run plays an aging round, which takes a minute.
 func TestConsumers(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
