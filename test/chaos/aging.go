@@ -203,12 +203,17 @@ func (a *aging) outliveOldIDs(ctx context.Context, opts options) error {
 	return a.awaitTrue(ctx, "each service has pruned beyond the old ids", allPrunedBeyond, len(a.services), a.oldIDs.to)
 }
 
-// wakeSleepers starts them while the handlers are blocked, so that their first prune meets a backlog.
+// wakeSleepers keeps their backlog from winning the race against their first prune. For a moment they get no messages,
+// and then they get the copies, but their handlers are blocked by the new events in front.
 func (a *aging) wakeSleepers(ctx context.Context) error {
-	return together(ctx, []task{
-		func(ctx context.Context) error { return a.lockEffects(ctx, 2*time.Second) },
-		func(ctx context.Context) error { return a.startReplicas(ctx, a.asleep...) },
-	})
+	const moment = 2 * time.Second
+	if err := a.pauseConsumers(ctx, a.asleep, time.Now().Add(moment)); err != nil {
+		return err
+	}
+	if err := a.startReplicas(ctx, a.asleep...); err != nil {
+		return err
+	}
+	return a.lockEffects(ctx, 2*moment)
 }
 
 // troubleBriefly causes faults in the services while they renew and prune their ids.

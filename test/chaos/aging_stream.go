@@ -18,6 +18,10 @@ func (m *market) deployAges(ctx context.Context, maxAge time.Duration) error {
 	if err := m.setAges(ctx, maxAge); err != nil {
 		return err
 	}
+	// A check that is under way could otherwise compare the stream from before the change with the first prune after it.
+	if err := m.awaitCheck(ctx, "the watcher has seen the new max age", 0); err != nil {
+		return err
+	}
 	return m.startReplicas(ctx, m.services...)
 }
 
@@ -64,6 +68,20 @@ func (m *market) deleteConsumers(ctx context.Context) error {
 			for _, durable := range s.durables() {
 				if err := stream.DeleteConsumer(ctx, durable); err != nil {
 					return fmt.Errorf("delete %s: %w", durable, err)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// pauseConsumers stops the deliveries to some services until a time.
+func (m *market) pauseConsumers(ctx context.Context, services []*service, until time.Time) error {
+	return m.withStream(ctx, func(stream jetstream.Stream) error {
+		for _, s := range services {
+			for _, durable := range s.durables() {
+				if _, err := stream.PauseConsumer(ctx, durable, until); err != nil {
+					return fmt.Errorf("pause %s: %w", durable, err)
 				}
 			}
 		}

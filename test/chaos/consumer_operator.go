@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,8 +12,11 @@ import (
 	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
-const poisonMend = `UPDATE poisoned SET mended = true
-	WHERE NOT mended AND NOT neglected AND (service, event_id) IN (SELECT service, event_id FROM ever_dead)`
+const (
+	poisonMend = `UPDATE poisoned SET mended = true
+		WHERE NOT mended AND NOT neglected AND (service, event_id) IN (SELECT service, event_id FROM ever_dead)`
+	neglectedSelect = `SELECT array_agg(event_id::text) FROM poisoned WHERE service = $1 AND neglected`
+)
 
 // operate is an operator who keeps mending the poisoned dead letters and asking for retries, until ctx ends. That hides
 // nothing from the judge, who reads the table ever_dead.
@@ -32,11 +36,16 @@ func (m *market) operate(ctx context.Context) error {
 }
 
 // askRetries asks for a retry of whatever relay inbox dead lists. For a spared service it leaves out the crash notes:
-// a retry would remove a note that was left behind, before a replica counts it as a crash.
+// a retry would remove a note that was left behind, before a replica counts it as a crash. It also leaves
+// out a neglected event: a retry locks its row, and would keep a prune that comes too early waiting.
 func (m *market) askRetries(ctx context.Context, name string, spared bool) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // a frozen replica may have locked a row
 	defer cancel()
-	if !spared {
+	var neglected []string
+	if err := m.db.QueryRow(ctx, neglectedSelect, name).Scan(&neglected); err != nil {
+		return err
+	}
+	if !spared && len(neglected) == 0 {
 		_, err := inbox.AskRetryAll(ctx, m.db, name, nil)
 		return err
 	}
@@ -45,7 +54,8 @@ func (m *market) askRetries(ctx context.Context, name string, spared bool) error
 		return err
 	}
 	for _, dead := range listed {
-		if dead.Asked || strings.HasPrefix(dead.Reason, inboxrow.NoteMark) {
+		isNote := strings.HasPrefix(dead.Reason, inboxrow.NoteMark)
+		if dead.Asked || isNote || slices.Contains(neglected, dead.ID) {
 			continue
 		}
 		err := inbox.AskRetry(ctx, m.db, name, dead.ID)

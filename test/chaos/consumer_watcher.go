@@ -145,7 +145,8 @@ func checkGauges(series map[string]float64, s *service, since time.Time, lost fl
 			return fmt.Errorf("%s is absent or old", name)
 		}
 	}
-	for gauge, want := range map[string]float64{"lost_effects": lost, "unknown_effects": 0, "unchecked_messages": 0} {
+	wanted := map[string]float64{"lost_effects": lost, "unknown_effects": 0, "unchecked_messages": 0, "forgotten_seconds": 0}
+	for gauge, want := range wanted {
 		name := fmt.Sprintf("inbox_%s{consumer=%q,stream=%q}", gauge, s.Name, streamName)
 		got, found := series[name]
 		if !found {
