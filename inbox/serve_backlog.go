@@ -21,7 +21,7 @@ const (
 func (p pruner) awaitBacklog(ctx context.Context, last uint64) error {
 	began := time.Now()
 	warned := began
-	pauses := newPauses(serverFirstPause, backlogMaxPause)
+	pauses := newPauses(serverFirstPause, min(backlogMaxPause, prunePeriod(ctx)))
 	for firstLook := true; ; firstLook = false {
 		behind, err := p.firstBehind(ctx, last)
 		// The wait outlasts an outage of NATS, or a service with a long backlog would have to begin it again and again.

@@ -145,7 +145,7 @@ func (a *aging) recreateConsumers(ctx context.Context) error {
 // loseStream first lets the old ids age. The repair's copies will outlive those ids by that time, in which the sleepers
 // must get through their backlog, and so it grows with the machine's load.
 func (a *aging) loseStream(ctx context.Context) error {
-	headStart := 15*time.Second + sandbox.Stretch(5*time.Second)
+	headStart := 25*time.Second + sandbox.Stretch(5*time.Second)
 	if err := pause(ctx, time.Until(a.oldIDs.to.Add(headStart))); err != nil {
 		return err
 	}

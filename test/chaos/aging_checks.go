@@ -19,6 +19,11 @@ const (
 	heldDuplicates  = `SELECT count(*) FROM inbox_held WHERE (consumer, event_id::uuid) IN (SELECT service, event_id FROM effects)`
 	doublesSelect   = `SELECT format('%s: %s twice', service, count(*) - count(DISTINCT event_id)) FROM effects
 		GROUP BY service HAVING count(*) > count(DISTINCT event_id) ORDER BY service`
+	lossesSelect = `SELECT format('%s: %s lost', service, count(*)) FROM (
+			SELECT service, id::text FROM outbox, unnest($1::text[]) service
+			EXCEPT SELECT service, event_id::text FROM effects EXCEPT SELECT service, event_id::text FROM excused
+			EXCEPT SELECT consumer, event_id FROM inbox_held EXCEPT SELECT consumer, event_id FROM inbox_dead) lost
+		GROUP BY service ORDER BY service`
 )
 
 const (
@@ -38,6 +43,24 @@ func (m *market) checkNoDoubles(ctx context.Context) error {
 	return errorIfAny("the table of effects", "services with doubles", doubles)
 }
 
+// checkNoLosses demands that each event has had its effect, or is held or dead. A later replay would make up for a lost
+// effect before the judge sees it.
+func (m *market) checkNoLosses(ctx context.Context) error {
+	var names []string
+	for _, s := range m.services {
+		names = append(names, s.Name)
+	}
+	rows, err := m.db.Query(ctx, lossesSelect, names)
+	if err != nil {
+		return err
+	}
+	losses, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return err
+	}
+	return errorIfAny("the table of effects", "services with losses", losses)
+}
+
 // awaitTrue waits until a query returns true.
 func (m *market) awaitTrue(ctx context.Context, what, query string, args ...any) error {
 	return sandbox.Until(ctx, catchUpLimit, what, func() (done bool, err error) {
@@ -48,7 +71,8 @@ func (m *market) awaitTrue(ctx context.Context, what, query string, args ...any)
 	})
 }
 
-// awaitAcks waits until the stream has every event, and the services have acked them all.
+// awaitAcks waits until the stream has every event, and the services have acked them all. It fails if an acked
+// event is lost.
 func (m *market) awaitAcks(ctx context.Context) error {
 	if err := persist(ctx, "all events are stored", func() error { return m.checkAllStored(ctx) }); err != nil {
 		return err
@@ -64,7 +88,7 @@ func (m *market) awaitAcks(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", err, behind)
 	}
-	return nil
+	return m.checkNoLosses(ctx)
 }
 
 func (m *market) checkAllStored(ctx context.Context) error {

@@ -35,9 +35,9 @@ func (m *market) operate(ctx context.Context) error {
 	return nil
 }
 
-// askRetries asks for a retry of whatever relay inbox dead lists. For a spared service it leaves out the crash notes:
-// a retry would remove a note that was left behind, before a replica counts it as a crash. It also leaves
-// out a neglected event: a retry locks its row, and would keep a prune that comes too early waiting.
+// askRetries asks for a retry of whatever relay inbox dead lists. It leaves out a neglected event: a retry locks its
+// row, and would keep a prune that comes too early waiting. Beside such an event, and for a spared service, it also
+// leaves out the crash notes: a retry would remove a note that was left behind, before a replica counts it as a crash.
 func (m *market) askRetries(ctx context.Context, name string, spared bool) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // a frozen replica may have locked a row
 	defer cancel()
