@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -49,18 +48,25 @@ func newRareEvent(t *testing.T) *rareEvent {
 	return r
 }
 
+// messageRequest asks for the message at a sequence, or with a filter for the next one from there.
+type messageRequest struct {
+	Seq    uint64
+	Filter string `json:"next_by_subj"`
+}
+
+func (r *rareEvent) nextRequest() (request messageRequest) {
+	r.t.Helper()
+	m, err := r.tap.NextMsg(sandbox.Patience)
+	r.check(err)
+	r.check(json.Unmarshal(m.Data, &request))
+	return request
+}
+
 // nextSearch waits for the next request for a message on the rare subject, and returns the sequence where it begins.
 func (r *rareEvent) nextSearch() uint64 {
 	r.t.Helper()
 	for {
-		m, err := r.tap.NextMsg(sandbox.Patience)
-		r.check(err)
-		var request struct {
-			Seq    uint64
-			Filter string `json:"next_by_subj"`
-		}
-		r.check(json.Unmarshal(m.Data, &request))
-		if request.Filter == r.subject {
+		if request := r.nextRequest(); request.Filter == r.subject {
 			return request.Seq
 		}
 	}
@@ -104,7 +110,18 @@ func TestStatusWatchContinuesItsSearch(t *testing.T) {
 	t.Parallel()
 	r := newRareEvent(t)
 	r.start("status", "--watch", "--interval=200ms")
-	sandbox.WaitFor(t, sandbox.Patience, "a search begins at the event", func() (bool, error) { return r.nextSearch() == 21, nil })
+	r.nextSearch()
+	sandbox.WaitFor(t, sandbox.Patience, "a later look reads the event without a search", func() (bool, error) {
+		return r.nextRequest() == messageRequest{Seq: 21}, nil
+	})
+	r.searches() // the first look may have repeated its request
+	sandbox.WaitFor(t, sandbox.Patience, "so does another look", func() (bool, error) {
+		request := r.nextRequest()
+		if request.Filter == r.subject {
+			t.Errorf("a search begins at %d again", request.Seq)
+		}
+		return request == messageRequest{Seq: 21}, nil
+	})
 }
 
 func TestRelayContinuesItsSearchOnANewConnection(t *testing.T) {
@@ -122,11 +139,11 @@ func TestRelayContinuesItsSearchOnANewConnection(t *testing.T) {
 	}
 	awaitBacklog("1")
 	broker.Cut()
-	r.searches()
+	if r.searches() == nil {
+		t.Fatal("the relay has not searched at first, so the test shows nothing")
+	}
 	_, err := r.js().Publish(t.Context(), r.subject, nil)
 	r.check(err)
 	awaitBacklog("2")
-	if starts := r.searches(); len(starts) == 0 || slices.Min(starts) != 21 {
-		t.Errorf("the searches begin at %v", starts)
-	}
+	r.expectNoSearch("the new connection")
 }
