@@ -65,7 +65,7 @@ type repaired struct {
 	Sent         int            `json:"sent"`                // events sent, or to be sent in a dry run
 	Late         int            `json:"late"`                // of them, those that arrive after newer events
 	Undated      int            `json:"undated"`             // and those that may: they have neither a commit time nor a created_at
-	BeyondMaxAge int            `json:"beyond_max_age"`      // and those that were or may have been stored before, and are older than the stream's max_age
+	BeyondMaxAge int            `json:"beyond_max_age"`      // and those that were or may have been stored before, and are older than the stream's max_age or have no time
 	SlotCreated  bool           `json:"slot_created"`        // the slot was created, or would be in a dry run
 	AdvanceSQL   *string        `json:"advance_sql"`         // keeps the sequence of the ids from issuing those of rolled-back events again
 	RenumberSQL  *string        `json:"renumber_sql"`        // of a dry run: follows it before the repair, and gives new ids to the rows that have got one of those

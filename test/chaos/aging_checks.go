@@ -46,11 +46,7 @@ func (m *market) checkNoDoubles(ctx context.Context) error {
 // checkNoLosses demands that each event has had its effect, or is held or dead. A later replay would make up for a lost
 // effect before the judge sees it.
 func (m *market) checkNoLosses(ctx context.Context) error {
-	var names []string
-	for _, s := range m.services {
-		names = append(names, s.Name)
-	}
-	rows, err := m.db.Query(ctx, lossesSelect, names)
+	rows, err := m.db.Query(ctx, lossesSelect, m.names())
 	if err != nil {
 		return err
 	}
