@@ -146,7 +146,8 @@ func (t *table) judgeColumns(j *Judgement) {
 // staysNull reports whether a claim gives the column no value.
 func (c column) staysNull() bool {
 	filledByClaim := c.Name == consumerColumn || c.Name == idColumn
-	return !filledByClaim && c.Default == "" && !c.Identity && !c.Derived
+	filledByDatabase := c.Default != "" || c.Identity || c.Derived
+	return !filledByClaim && !filledByDatabase
 }
 
 var clock = regexp.MustCompile(`\bnow\(\)|_timestamp\(\)|CURRENT_TIMESTAMP|LOCALTIMESTAMP|CURRENT_DATE`)
