@@ -212,6 +212,56 @@ func (n *existingOutbox) follow(steps ...string) (output string) {
 	return output
 }
 
+// A DELETE would leave verify nothing to compare, and an UPDATE that moves a row would publish it again. So the page
+// notes the ids while relay runs, and changes their rows only after its stop.
+func TestFromPoller_RollbackWithNotedIDs(t *testing.T) {
+	t.Parallel()
+	const byStatus = `(id uuid, topic text NOT NULL, payload jsonb NOT NULL, status text NOT NULL DEFAULT 'pending',
+			PRIMARY KEY (id, status)) PARTITION BY LIST (status);
+		CREATE TABLE outbox_pending PARTITION OF outbox FOR VALUES IN ('pending');
+		CREATE TABLE outbox_done PARTITION OF outbox FOR VALUES IN ('sent')`
+	steps := section(t, manualPage(t, "from-a-poller.md"), "Roll back")
+	quoted := func(beginning string) string {
+		t.Helper()
+		match := regexp.MustCompile("`(" + beginning + "[^`]*)`").FindStringSubmatch(steps)
+		if match == nil {
+			t.Fatalf("the steps quote no %s", beginning)
+		}
+		return match[1]
+	}
+	commands := pageCommands(t, "## Roll back")
+	update, verify, dropSlot := psqlLine.ReplaceAllString(commands[0], "$1"), commands[1], commands[2]
+	note := quoted("CREATE TABLE")
+	for _, c := range []struct{ name, table, retire, unsent string }{
+		{"the job deletes its rows", classicTable, quoted("DELETE FROM"), "true"},
+		{"the status is a partition key", byStatus, update + " " + quoted("AND id"), "status <> 'sent'"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			sandbox.Long(t)
+			n := newJobUser(t, c.table)
+			n.write(1)
+			n.follow(`relay repair --where "` + c.unsent + `"` + jobFlags)
+			stopRelay := n.startRelay()
+			defer stopRelay()
+			n.write(2)
+			n.follow(note, verify)
+			n.write(3)
+			n.WaitConfirmed()
+			stopRelay()
+			n.write(4)
+			n.follow(c.retire, dropSlot)
+
+			n.ExpectIDs([]string{n.id(1), n.id(2), n.id(3)})
+			left := n.numbers(c.unsent)
+			slices.Sort(left)
+			if !slices.Equal(left, []int{3, 4}) {
+				t.Errorf("the job would send the events %v, want the two that were written after the ids were noted", left)
+			}
+		})
+	}
+}
+
 // Only the messages of the table's own job make the repair refuse a slot that no relay has led.
 func TestFromPoller_EarlySlot(t *testing.T) {
 	t.Parallel()
