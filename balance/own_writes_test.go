@@ -174,9 +174,8 @@ func TestRepairStopsAtARefusedWrite(t *testing.T) {
 	for name, c := range ownWrites() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if name != "short path" {
-				sandbox.Long(t)
-			}
+			sandbox.LongExcept(t, "short path")
+			sandbox.FullExcept(t, "short path", "rows that may be lost", "manual without a slot")
 			pg := ownPostgres(t)
 			for i, write := range slices.Concat(c.before, c.after, []string{noWrite}) {
 				t.Run(fmt.Sprint(i+1, " ", write), func(t *testing.T) {

@@ -63,6 +63,7 @@ func TestDemoCrash(t *testing.T) {
 		}
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
+			sandbox.FullExcept(t, "published", "resuming")
 			var stdout, stderr bytes.Buffer
 			if code := command(t.Context(), []string{"demo", "--events", "60", "--crash", s.name}, &stdout, &stderr); code != exitOK {
 				t.Fatalf("exit %d\n%s%s", code, stdout.String(), stderr.String())

@@ -86,7 +86,7 @@ func (p *production) repairsAndPrunes() {
 
 func TestDoctorJudgesWhatTheFlagsNeed(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	p := prepareByChecklist(t, checklist{})
 	p.startRelays()
 	p.stopRelays()

@@ -101,6 +101,7 @@ func TestDoctorFindsAnOmittedStep(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sandbox.LongExcept(t, "the stream's age")
+			sandbox.FullExcept(t, "the stream's age", "the automatic repair", "relay's role")
 			p := prepareByChecklist(t, checklist{cluster: c.cluster, edit: omitting(t, c.omit...)})
 			if c.depart != nil {
 				c.depart(p)
@@ -185,9 +186,12 @@ func TestDoctorOnAnOlderCluster(t *testing.T) {
 	if len(sandbox.NATSBinaries()) == 0 {
 		t.Skip("RELAY_TEST_NATS_SERVERS names no older server")
 	}
-	for _, binary := range sandbox.NATSBinaries() {
+	for i, binary := range sandbox.NATSBinaries() {
 		t.Run(natsName(binary), func(t *testing.T) {
 			t.Parallel()
+			if i > 0 {
+				sandbox.Full(t)
+			}
 			p := prepareByChecklist(t, checklist{cluster: true, natsBinary: binary})
 			p.startRelays()
 			if p.js.Conn().ConnectedServerVersion() >= "2.14" {

@@ -27,6 +27,7 @@ func TestProductionChecklist(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			sandbox.FullExcept(t, "a single server")
 			p := followChecklist(t, choices)
 			p.judge(aftermath{})
 			p.openChecklist("Check")

@@ -15,9 +15,10 @@ import (
 func TestDisasterPurgeRemembered(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	for _, name := range variants("in batches", "one by one") {
+	for _, name := range []string{"in batches", "one by one"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			sandbox.FullExcept(t, "in batches")
 			w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: func(c *jetstream.StreamConfig) {
 				c.Duplicates, c.AllowBatchPublish = 2*time.Second, name == "in batches"
 			}})

@@ -197,14 +197,6 @@ func (d *disaster) compare() {
 	}
 }
 
-// variants returns the first variant of a test, and the others as well in a thorough run.
-func variants(all ...string) []string {
-	if sandbox.Thorough() {
-		return all
-	}
-	return all[:1]
-}
-
 func lastLine(text string) string {
 	text = strings.TrimSpace(text)
 	return text[strings.LastIndexByte(text, '\n')+1:]

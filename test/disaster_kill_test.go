@@ -59,9 +59,10 @@ func TestRepairKilledBesideNoSlot(t *testing.T) {
 func TestRepairKilledBesideTheRelay(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	for _, batches := range variants("in batches", "one by one") {
+	for _, batches := range []string{"in batches", "one by one"} {
 		t.Run(batches, func(t *testing.T) {
 			t.Parallel()
+			sandbox.FullExcept(t, "in batches")
 			cfg := harness.Config{ProductionTimeouts: true, Stream: window100ms}
 			if batches == "in batches" {
 				cfg.Stream = batched
@@ -85,9 +86,10 @@ func TestRepairKilledBesideTheRelay(t *testing.T) {
 func TestRepairTwiceAtOnce(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	for _, slot := range variants("without the slot", "with the slot") {
+	for _, slot := range []string{"without the slot", "with the slot"} {
 		t.Run(slot, func(t *testing.T) {
 			t.Parallel()
+			sandbox.FullExcept(t, "without the slot")
 			d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true, Stream: batched}))
 			defer d.stop()
 			d.more(200)
@@ -153,9 +155,10 @@ func TestRepairKilledWhileItWaits(t *testing.T) {
 func TestRepairCut(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	for _, slot := range variants("with the slot", "without the slot") {
+	for _, slot := range []string{"with the slot", "without the slot"} {
 		t.Run(slot, func(t *testing.T) {
 			t.Parallel()
+			sandbox.FullExcept(t, "with the slot")
 			d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true, Stream: batched}))
 			defer d.stop()
 			d.more(300)
@@ -191,7 +194,7 @@ func TestRepairCut(t *testing.T) {
 // Relays take the new slot at once, and confirm nothing for long. The repair does not wait for them.
 func TestRepairBesideSlowRelays(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	const slow = "--confirm-delay=1h"
 	d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true, Stream: batched}), slow)
 	defer d.stop()

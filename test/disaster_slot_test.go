@@ -97,9 +97,10 @@ func TestDisasterNothingLeft(t *testing.T) {
 func TestDisasterNothingLeftInPostgres(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	for _, name := range variants("as printed", "by hand") {
+	for _, name := range []string{"as printed", "by hand"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			sandbox.FullExcept(t, "as printed")
 			d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true, Stream: batched}))
 			defer d.stop()
 			d.WaitCount(100)

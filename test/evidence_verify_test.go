@@ -136,7 +136,7 @@ func TestUnknownNamesItsCause(t *testing.T) {
 // Without a commit, PostgreSQL flushes its WAL every 15 s, which is longer than verify waits by default.
 func TestVerifyOnAnIdleServer(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	s := newScene(t, harness.Config{Postgres: ownPostgres(t, map[string]string{"autovacuum": "off"})})
 	s.Exec(`CREATE TABLE other (n int)`)
 	s.deliver(3, noAudit)

@@ -14,7 +14,7 @@ import (
 // A limit on the size of files stands in for a full temporary directory.
 func TestFailedRepairSaysWhy(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	const events = 60_000 // more than a comparison sorts in memory
 	s := newScene(t, harness.Config{Postgres: ownPostgres(t, nil)})
 	s.deliver(1)

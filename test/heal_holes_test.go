@@ -100,7 +100,7 @@ func TestKilledRepairIsNoSecondPrimary(t *testing.T) {
 // The application writes before anybody has advanced the sequence, and goes on after the refusal.
 func TestReissuedIDsTakeOneStatement(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
 	kept, consumed, late := numberedScene(t, pg, nil), numberedScene(t, pg, asLongWorkQueue), numberedScene(t, pg, nil)
 	zoneless := numberedScene(t, pg, asLongWorkQueue)
@@ -154,7 +154,7 @@ func TestReissuedIDsTakeOneStatement(t *testing.T) {
 // The standby has a backlog, but not its receipts, so its sequence is far from the last receipt without having been advanced.
 func TestBacklogIsNotTakenForAnAdvancedSequence(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
 	s := numberedScene(t, pg, asLongWorkQueue)
 	s.writeNumbered(1)

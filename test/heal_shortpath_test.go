@@ -65,7 +65,7 @@ func TestShortPathSendsABackdatedRowLate(t *testing.T) {
 
 func TestShortPathReadsNoMoreOfALargerTable(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	s, _ := fullScene(t)
 	repair := func() int {
 		says(t, "doctor", answer(s.World, "doctor", "--json"), "would read the rows created since")
@@ -229,7 +229,7 @@ func TestEventsFiveHoursOldKeepTheirOrder(t *testing.T) {
 // After a pause of the audit, the new rows are more than one slice.
 func TestAuditCatchesUpInSlices(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	s := newScene(t, harness.Config{})
 	s.auditNewRow("outbox")
 	s.stop()

@@ -14,7 +14,7 @@ const idleTimeout = 15 * time.Second
 // which would show as a backend that waits to write.
 func TestPausedRepairLeavesNoQueryOpen(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	s := newScene(t, harness.Config{})
 	s.deliver(1, noAudit)
 	s.loseSlot(0)
@@ -33,7 +33,7 @@ func TestPausedRepairLeavesNoQueryOpen(t *testing.T) {
 // Each repair waits for longer than the idle timeout, with connections that have nothing to say meanwhile.
 func TestRepairsBehindAnIdleTimeout(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	// A transaction would delay the slots of all tests on the shared server.
 	pg := ownPostgres(t, map[string]string{"wal_sender_timeout": "2s"})
 	lostSlot := func(pg *sandbox.Postgres) *scene {

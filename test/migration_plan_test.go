@@ -85,6 +85,7 @@ func TestRepairReportsVanishedEvents(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sandbox.LongExcept(t, "beside_the_leader")
+			sandbox.FullExcept(t, "beside_the_leader", "automatic")
 			s := topicScene(t, harness.Config{Postgres: ownPostgres(t, nil)})
 			output := repair(s)
 			kept := s.written - droppedRows
@@ -120,7 +121,7 @@ func TestSentEventsDoNotVanish(t *testing.T) {
 
 func TestRepairSaysThatItsOrderIsLost(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	const rewrite = `ALTER TABLE outbox ADD token uuid DEFAULT gen_random_uuid()`
 	for name, c := range map[string]struct {
 		migration string

@@ -73,7 +73,7 @@ func (j *lockingJob) end() {
 
 func TestWorkThatKeepsRestartingSaysWhy(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	for name, work := range map[string]func(*scene){
 		"automatic repair": func(s *scene) {
 			s.loseSlot(2)

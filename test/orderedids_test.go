@@ -39,7 +39,7 @@ func TestOrderedIDsOfANewTable(t *testing.T) {
 // A large table takes doctor's statement beside a relay and an autovacuum. With both kinds of id it balances, and keeps the short path.
 func TestLargeTableSwitchesToOrderedIDs(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	const statement = "DO $$BEGIN SET LOCAL lock_timeout"
 	offered := func(w *harness.World) bool { return strings.Contains(answer(w, "doctor"), "ordered_ids") }
 	if offered(harness.New(t, harness.Config{})) {

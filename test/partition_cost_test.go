@@ -12,7 +12,7 @@ import (
 // The partition still stays if a row that was never delivered has one of its ids.
 func TestDroppingAPartitionReadsLittle(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	const old = 3000
 	for name, c := range map[string]struct {
 		id     string

@@ -96,7 +96,7 @@ func (p *production) outputHas(line string, wantCode int, texts ...string) {
 // The swap happens under traffic, and with a backlog if no relay runs.
 func TestProcedureConvertToPartitions(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	for name, c := range map[string]struct {
 		backlog bool
 		major   int

@@ -23,6 +23,7 @@ func TestEveryCommandBehindPgBouncer(t *testing.T) {
 	for _, mode := range []string{"transaction", "session"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
+			sandbox.FullExcept(t, "transaction")
 			tr, role := newTour(t), sandbox.Name(t)
 			trap := tr.trap("a statement has run with the search_path of the role", "P0001")
 			tr.Exec(fmt.Sprintf(`CREATE ROLE %[1]s LOGIN SUPERUSER PASSWORD 'of-the-application';

@@ -32,7 +32,7 @@ func TestProcedureBlueGreen(t *testing.T) {
 
 func TestProcedureBlueGreenWithoutState(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	p := followChecklist(t, checklist{superuser: true, postgres: fullPostgres(t)})
 	blue, green := p.startGreen("TABLE outbox, orders")
 	p.cutOver(blue, green, func() {})
@@ -42,7 +42,7 @@ func TestProcedureBlueGreenWithoutState(t *testing.T) {
 // The grants of 0.6.0 lack the ledger's sequence, which only a copy by logical replication needs. Delivery resumes without it.
 func TestProcedureBlueGreenNamesTheMissingGrant(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	p := followChecklist(t, checklist{
 		superuser: true, postgres: fullPostgres(t), env: []string{"RELAY_AUDIT_EVERY=300ms"},
 		edit: func(page string) string {

@@ -48,7 +48,7 @@ func (p *production) commandsUnder(heading string) (commands []string) {
 // A database for each branch is a copy on the same cluster, where the original has the name of the slot.
 func TestProcedureCopyOnTheSameCluster(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	p := followChecklist(t, checklist{})
 	p.more(20)
 	p.stopWriters()

@@ -9,7 +9,7 @@ import (
 // The stream has events that were committed after the dump.
 func TestProcedureRestoreDump(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	p := followChecklist(t, checklist{postgres: fullPostgres(t)})
 	p.judge(aftermath{})
 	dump := p.dumpShop()

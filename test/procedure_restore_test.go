@@ -126,7 +126,7 @@ func (p *production) settlesConsumer() {
 // The slot is kept from version 17 on: set RELAY_SANDBOX_POSTGRES to the bin folder of such an installation.
 func TestProcedurePgUpgrade(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	p := followChecklist(t, checklist{postgres: fullPostgres(t)})
 	p.judge(aftermath{})
 	p.outlastDuplicateWindow()

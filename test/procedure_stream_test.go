@@ -67,7 +67,7 @@ func TestProcedureLostStream(t *testing.T) {
 // which the leader would send the lost events again by itself.
 func TestProcedureLostStreamBesideALeader(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	p := followChecklist(t, checklist{cluster: true})
 	p.judge(aftermath{})
 	p.more(20)

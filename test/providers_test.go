@@ -27,7 +27,7 @@ const beyondInt4 = 1<<31 + 7
 
 func TestEveryCommandBehindAProxyWithItsOwnIDs(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	tr := newTour(t)
 	tr.database, _ = frugalProxy(t, tr.Database, loginID(beyondInt4))
 	tr.take()
@@ -61,7 +61,7 @@ func TestAbandonedSlotBehindAProxyWithItsOwnIDs(t *testing.T) {
 
 func TestSessionSettingsHoldBehindAProxy(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	w := harness.New(t, harness.Config{})
 	w.Exec(`DO $$ BEGIN EXECUTE format('ALTER DATABASE %1$I SET timezone = ''Asia/Tokyo''; ALTER DATABASE %1$I SET client_encoding = LATIN1;
 		ALTER DATABASE %1$I SET wal_sender_timeout = 0', current_database()); END $$`)

@@ -86,7 +86,7 @@ func TestRoleSettingsFailNoCreationOfASlot(t *testing.T) {
 
 func TestRoleTimeoutsFailNoComparison(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	for _, path := range []string{"direct", "pooled"} {
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
@@ -191,7 +191,7 @@ func unusualSettings(major int) []string {
 
 func TestEveryCommandWithUnusualSettings(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	for _, path := range []string{"direct", "pooled"} {
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()

@@ -155,7 +155,7 @@ func TestRollbackIsListedAndExported(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.LongExcept(t, "automatic repair")
+			sandbox.FullExcept(t, "automatic repair")
 			s := newRollbackScene(t)
 			s.run(auditOften, listening)
 			if never := s.awaitRollbackTime(0); never != 0 {

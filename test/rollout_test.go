@@ -37,25 +37,15 @@ func TestRollout(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Run("0.4.0", func(t *testing.T) { rollOut(t, "da115ac", string(oldTables)) })
-	t.Run("0.5.0", func(t *testing.T) { rollOut(t, "d06f5ec", inbox.DDL()) })
-	t.Run("0.7.0", func(t *testing.T) {
-		sandbox.Full(t) // later releases have the same tables
-		rollOut(t, "ab73fee", inbox.DDL())
-	})
-	t.Run("0.8.0", func(t *testing.T) { rollOut(t, "e42558d", inbox.DDL()) })
-	t.Run("0.9.0", func(t *testing.T) {
-		sandbox.Full(t) // the next release has the same tables
-		rollOut(t, "973987c", inbox.DDL())
-	})
-	t.Run("0.10.0", func(t *testing.T) {
-		sandbox.Full(t) // the next release has the same tables
-		rollOut(t, "4954b2c", inbox.DDL())
-	})
-	t.Run("0.11.0", func(t *testing.T) {
-		sandbox.Full(t) // the next release has the same tables
-		rollOut(t, "3caa683", inbox.DDL())
-	})
-	t.Run("0.12.0", func(t *testing.T) { rollOut(t, "57b2d81", inbox.DDL()) })
+	for version, release := range map[string]string{
+		"0.5.0": "d06f5ec", "0.7.0": "ab73fee", "0.8.0": "e42558d", "0.9.0": "973987c", "0.10.0": "4954b2c",
+		"0.11.0": "3caa683", "0.12.0": "57b2d81",
+	} {
+		t.Run(version, func(t *testing.T) {
+			sandbox.FullExcept(t, "0.12.0")
+			rollOut(t, release, inbox.DDL())
+		})
+	}
 }
 
 func rollOut(t *testing.T, release, oldTables string) {

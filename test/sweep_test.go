@@ -16,7 +16,7 @@ import (
 // has read.
 func TestSweepIsChargedWhatItReads(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	for name, c := range map[string]struct {
 		fill   func(*scene)
 		slices int

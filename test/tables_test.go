@@ -31,6 +31,7 @@ func TestOtherTables(t *testing.T) {
 		t.Run(o.name, func(t *testing.T) {
 			t.Parallel()
 			sandbox.LongExcept(t, "EntityFramework")
+			sandbox.FullExcept(t, "EntityFramework", "Debezium", "partitioned by state", "row level security")
 			n := newExistingOutbox(t, o)
 			n.write(0) // never sent, unless a move makes it an event
 			n.setUp()

@@ -28,6 +28,9 @@ func TestUpgrade(t *testing.T) {
 		release := strings.TrimSuffix(filepath.Base(record), ".txt")
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
+			if slices.Contains([]string{"973987c", "4954b2c", "3caa683"}, release) {
+				sandbox.Full(t) // 0.9.0 to 0.11.0 store the same format as 0.12.0
+			}
 			old := buildPrograms(t, sourceOf(t, release))
 			for name, stream := range map[string]func(*jetstream.StreamConfig){"in batches": batched, "one by one": window100ms} {
 				t.Run(name, func(t *testing.T) {
@@ -85,19 +88,18 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// isIntermediate reports whether a release is one of 0.2.0 to 0.11.0. A long run opens its data, and only the full run
-// lets it lead in turns with today's relay.
+// isIntermediate reports whether a release is one of 0.2.0 to 0.11.0. Only the full run lets it lead in turns with
+// today's relay.
 func isIntermediate(release string) bool {
 	return slices.Contains([]string{
 		"88005e4", "be3f051", "da115ac", "d06f5ec", "a2279ad", "ab73fee", "e42558d", "973987c", "4954b2c", "3caa683",
 	}, release)
 }
 
-// fullIfRepeated leaves a case of 0.8.0 to 0.11.0 to the full run, because a later release has the same case in every
-// long run.
+// fullIfRepeated leaves a case of 0.8.0 to the full run, because 0.12.0 has the same case in every long run.
 func fullIfRepeated(t *testing.T, release string) {
 	t.Helper()
-	if slices.Contains([]string{"e42558d", "973987c", "4954b2c", "3caa683"}, release) {
+	if release == "e42558d" {
 		sandbox.Full(t)
 	}
 }

@@ -20,7 +20,7 @@ import (
 // So this test drops packets, under the set-up of the production checklist. With -v it prints how long each recovery takes.
 func TestServersVanish(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	if os.Getenv(namespaceEnv) == "" {
 		rerunInNamespace(t)
 		return

@@ -85,10 +85,24 @@ func Full(t testing.TB) {
 // LongExcept is [Long] for the cases of a table test, except for the subtests with these names.
 func LongExcept(t testing.TB, quick ...string) {
 	t.Helper()
-	isThis := func(name string) bool { return strings.HasSuffix(t.Name(), "/"+strings.ReplaceAll(name, " ", "_")) }
-	if !slices.ContainsFunc(quick, isThis) {
+	if !isCase(t, quick) {
 		Long(t)
 	}
+}
+
+// FullExcept is [Full] for the cases of a table test, except for the subtests with these names.
+func FullExcept(t testing.TB, kept ...string) {
+	t.Helper()
+	if !isCase(t, kept) {
+		Full(t)
+	}
+}
+
+// isCase reports whether t is a subtest with one of the names.
+func isCase(t testing.TB, names []string) bool {
+	return slices.ContainsFunc(names, func(name string) bool {
+		return strings.HasSuffix(t.Name(), "/"+strings.ReplaceAll(name, " ", "_"))
+	})
 }
 
 // Scale returns the size of a test: thorough if [Thorough], otherwise quick.

@@ -9,7 +9,7 @@ import (
 
 func TestSetupShowsProgressOnALargeTable(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	s := newShop(t)
 	s.Exec(`INSERT INTO events (topic) SELECT 'paid' FROM generate_series(1, 110000)`)
 	if out := s.do("setup"+s.mapping, 0, "step=count"); !strings.Contains(out, "step=ledger") {

@@ -24,11 +24,10 @@ func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
 // quickSeeds together draw everything that allFeatures lists.
 var quickSeeds = []uint64{3, 47, 74, 224, 375, 738, 3201, 7195}
 
-// moreSeeds is how many seeds a thorough run adds, from firstOfMore on. Only the full run has those from firstOfFull on.
+// moreSeeds is how many seeds the full run adds, from firstOfMore on.
 const (
 	moreSeeds   = 24
 	firstOfMore = 10_000
-	firstOfFull = firstOfMore + 8
 )
 
 func TestCarelessApplication(t *testing.T) {
@@ -47,7 +46,7 @@ func TestCarelessApplication(t *testing.T) {
 		for _, seed := range seeds {
 			t.Run(fmt.Sprint(seed), func(t *testing.T) {
 				t.Parallel()
-				if seed >= firstOfFull {
+				if seed >= firstOfMore {
 					sandbox.Full(t)
 				}
 				play(t, seed, total)
