@@ -122,7 +122,7 @@ func TestIdleCheckDoesNotReadAnOldLedger(t *testing.T) {
 // A sweep connects to NATS between reading the rows and comparing them, and a rewrite of the table at that moment fails it.
 func TestSweepsThatKeepFailingAreReported(t *testing.T) {
 	t.Parallel()
-	sandbox.Full(t)
+	sandbox.Long(t)
 	s := largeScene(t)                                                             // without an index the sweep is a scan, which a rewrite ends
 	s.Exec(`DELETE FROM relay_state.slots WHERE section IN ('audit', 'position')`) // a sweep is due
 	var rewriting sync.Mutex

@@ -245,6 +245,7 @@ func TestFromPoller_RollbackWithNotedIDs(t *testing.T) {
 			stopRelay := n.startRelay()
 			defer stopRelay()
 			n.write(2)
+			n.WaitConfirmed()
 			n.follow(note, verify)
 			n.write(3)
 			n.WaitConfirmed()

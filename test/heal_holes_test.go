@@ -100,7 +100,7 @@ func TestKilledRepairIsNoSecondPrimary(t *testing.T) {
 // The application writes before anybody has advanced the sequence, and goes on after the refusal.
 func TestReissuedIDsTakeOneStatement(t *testing.T) {
 	t.Parallel()
-	sandbox.Full(t)
+	sandbox.Long(t)
 	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
 	kept, consumed, late := numberedScene(t, pg, nil), numberedScene(t, pg, asLongWorkQueue), numberedScene(t, pg, nil)
 	zoneless := numberedScene(t, pg, asLongWorkQueue)

@@ -58,7 +58,7 @@ func TestInterruptedRepairOnAWorkQueue(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.FullExcept(t, "SIGTERM")
+			sandbox.FullExcept(t, "a migration beside a repair")
 			s := newScene(t, harness.Config{Postgres: ownPostgres(t, map[string]string{"track_commit_timestamp": "on"}), Stream: asWorkQueue})
 			s.createdAt = "now() + i * interval '1 us'" // it orders the rows of one statement
 			worker := s.startWorker()

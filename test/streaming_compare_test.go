@@ -27,7 +27,7 @@ func TestStreamingEqualsProtocol1(t *testing.T) {
 		major := majors[seed%len(majors)]
 		t.Run(fmt.Sprintf("PostgreSQL %d, seed %d", major, seed), func(t *testing.T) {
 			t.Parallel()
-			if seed != len(majors)-1 { // the newest major
+			if seed > 0 { // the first has the oldest major, and other tests of streaming have the newest
 				sandbox.Full(t)
 			}
 			compareWithProtocol1(t, major, uint64(seed))

@@ -86,7 +86,7 @@ func TestSizeLimitLoweredWhileRelayRuns(t *testing.T) {
 // over it. What no event needs may be as large as it likes.
 func TestHugeRows(t *testing.T) {
 	t.Parallel()
-	sandbox.Full(t)
+	sandbox.Long(t)
 	const mb = 1 << 20
 	w := harness.New(t, harness.Config{Stream: window100ms, DDL: []string{
 		`CREATE TABLE outbox (document text, payload bytea, headers json, topic text, id uuid)`,
