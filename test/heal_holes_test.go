@@ -154,7 +154,7 @@ func TestReissuedIDsTakeOneStatement(t *testing.T) {
 // The standby has a backlog, but not its receipts, so its sequence is far from the last receipt without having been advanced.
 func TestBacklogIsNotTakenForAnAdvancedSequence(t *testing.T) {
 	t.Parallel()
-	sandbox.Full(t)
+	sandbox.Long(t)
 	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
 	s := numberedScene(t, pg, asLongWorkQueue)
 	s.writeNumbered(1)

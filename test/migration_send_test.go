@@ -58,7 +58,7 @@ func TestInterruptedRepairOnAWorkQueue(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.FullExcept(t, "a migration beside a repair")
+			sandbox.FullExcept(t, "a migration beside a repair", "SIGTERM")
 			s := newScene(t, harness.Config{Postgres: ownPostgres(t, map[string]string{"track_commit_timestamp": "on"}), Stream: asWorkQueue})
 			s.createdAt = "now() + i * interval '1 us'" // it orders the rows of one statement
 			worker := s.startWorker()
@@ -130,7 +130,7 @@ func TestInterruptedRepairAfterAFailover(t *testing.T) {
 // The second attempt cannot tell the unsent events from pending ones until the leader has confirmed further WAL.
 func TestInterruptedRepairWaitsForTheLeader(t *testing.T) {
 	t.Parallel()
-	sandbox.Full(t)
+	sandbox.Long(t)
 	s := newScene(t, harness.Config{})
 	s.deliver(3, noAudit, "--session-timeout=10m")
 	s.writeUnpublished(beyondWindow)
