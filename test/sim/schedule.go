@@ -27,26 +27,29 @@ func run(t *testing.T, plan Plan) result { return runWith(t, plan, func(*world) 
 // runWith is run with a script that follows the plan's steps.
 func runWith(t *testing.T, plan Plan, script func(*world)) result {
 	var res result
-	synctest.Test(t, func(*testing.T) {
-		began := time.Now()
-		w := newWorld(plan)
-		res.log = w.log
-		for _, step := range plan.Step {
-			time.Sleep(time.Until(began.Add(step.At))) //nolint:forbidigo // simulated
-			if w.check.Violation() != nil {
-				break
-			}
-			w.do(step)
-			res.steps++
+	synctest.Test(t, func(*testing.T) { res = runInBubble(plan, script) })
+	return res
+}
+
+func runInBubble(plan Plan, script func(*world)) (res result) {
+	began := time.Now()
+	w := newWorld(plan)
+	res.log = w.log
+	for _, step := range plan.Step {
+		time.Sleep(time.Until(began.Add(step.At))) //nolint:forbidigo // simulated
+		if w.check.Violation() != nil {
+			break
 		}
-		script(w)
-		w.settle()
-		w.lastRepair()
-		w.end()
-		res.took = time.Since(began)
-		time.Sleep(time.Minute) //nolint:forbidigo // simulated: time for the background work of libraries to end
-		res.violation, res.events, res.repaired = w.check.Violation(), w.check.Stored(), w.check.Repaired()
-	})
+		w.do(step)
+		res.steps++
+	}
+	script(w)
+	w.settle()
+	w.lastRepair()
+	w.end()
+	res.took = time.Since(began)
+	time.Sleep(time.Minute) //nolint:forbidigo // simulated: time for the background work of libraries to end
+	res.violation, res.events, res.repaired = w.check.Violation(), w.check.Stored(), w.check.Repaired()
 	return res
 }
 

@@ -4,13 +4,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
 	"runtime"
 	"runtime/debug"
-	"runtime/pprof"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/relay/relay/test/sim/history"
 )
@@ -36,12 +32,11 @@ func outcomeOf(seed uint64, res result) outcome {
 // work runs schedules one after the other and prints the outcome of each as a line of JSON. It stops at a violation.
 func work(t *testing.T, w io.Writer, seed uint64, n int) bool {
 	alone()
-	var present atomic.Uint64
-	go watch(&present)
+	var dog watchdog
+	go dog.guardProcess()
 	enc := json.NewEncoder(w)
 	for i := range uint64(n) { //nolint:gosec // not negative
-		present.Store(i + 1)
-		o := outcomeOf(seed+i, run(t, draw(seed+i)))
+		o := outcomeOf(seed+i, dog.run(t, draw(seed+i), func(*world) {}))
 		if err := enc.Encode(o); err != nil {
 			return false
 		}
@@ -64,22 +59,6 @@ func tidy(i int) {
 	if i%16 == 15 {
 		runtime.GC()
 	}
-}
-
-// watch ends the process, with the stacks of all goroutines, when simulated time stands still. It runs outside of every bubble.
-// It counts its own turns instead of reading the clock: it shares one processor with the schedule, so a starved or suspended
-// process delays both.
-func watch(present *atomic.Uint64) {
-	const turn, mostTurns = 100 * time.Millisecond, 300
-	for last, turns := present.Load(), 0; turns < mostTurns; turns++ {
-		<-time.After(turn)
-		if now := present.Load(); now != last {
-			last, turns = now, 0
-		}
-	}
-	fmt.Fprintln(os.Stderr, "sim: simulated time stands still")
-	_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 2)
-	os.Exit(exitError) //nolint:forbidigo // the bubble cannot be ended
 }
 
 // play runs a plan. It prints the plan and its history, or only the outcome as JSON.
