@@ -99,5 +99,5 @@
 //
 // Most of its tests are in other packages:
 //
-//	go test ./test ./internal/app -run 'Verify|Repair|Heal|ShortPath|Accept|Trace|Disaster'
+//	go test ./test/evidence ./internal/app
 package balance

@@ -32,6 +32,7 @@ const refusingSQL = `CREATE SEQUENCE tries; CREATE TABLE writes (nth bigint, nam
 // writingRepair is one way in which a repair goes, with its writes in their order. It begins when the events 1 and 2
 // are stored and audited.
 type writingRepair struct {
+	costly  bool // only the full run has it
 	stream  func(*jetstream.StreamConfig)
 	prepare func(*scene)
 	run     func(*scene) error
@@ -58,6 +59,7 @@ func ownWrites() map[string]writingRepair {
 			check:  expectDutyForEvent3,
 		},
 		"short path beside a slot that stays": {
+			costly: true,
 			prepare: func(s *scene) {
 				s.needSlotStatistics()
 				s.enlarge()
@@ -81,6 +83,7 @@ func ownWrites() map[string]writingRepair {
 			check:  expectInterval,
 		},
 		"rows in doubt": {
+			costly:  true,
 			stream:  asWorkQueue,
 			prepare: loseReceiptAndMessage,
 			run:     (*scene).runHeal,
@@ -100,6 +103,7 @@ func ownWrites() map[string]writingRepair {
 			sends:  []int{3, 4},
 		},
 		"manual beside a recreated slot": {
+			costly: true,
 			prepare: func(s *scene) {
 				s.needSlotStatistics()
 				s.Exec(`DELETE FROM outbox`)
@@ -114,6 +118,7 @@ func ownWrites() map[string]writingRepair {
 			check:  expectInterval,
 		},
 		"late events": {
+			costly: true,
 			prepare: func(s *scene) {
 				s.write(backdated, 3)
 				s.skip()
@@ -175,7 +180,9 @@ func TestRepairStopsAtARefusedWrite(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sandbox.LongExcept(t, "short path")
-			sandbox.FullExcept(t, "short path", "rows that may be lost", "manual without a slot")
+			if c.costly {
+				sandbox.Full(t)
+			}
 			pg := ownPostgres(t)
 			for i, write := range slices.Concat(c.before, c.after, []string{noWrite}) {
 				t.Run(fmt.Sprint(i+1, " ", write), func(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -57,13 +58,16 @@ func TestDemo(t *testing.T) {
 func TestDemoCrash(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
+	costly := []string{"received", "transaction", "confirmed", "draining"}
 	for _, s := range steps() {
 		if s.name == defaultStep {
 			continue // TestDemo
 		}
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.FullExcept(t, "published", "resuming")
+			if slices.Contains(costly, s.name) {
+				sandbox.Full(t)
+			}
 			var stdout, stderr bytes.Buffer
 			if code := command(t.Context(), []string{"demo", "--events", "60", "--crash", s.name}, &stdout, &stderr); code != exitOK {
 				t.Fatalf("exit %d\n%s%s", code, stdout.String(), stderr.String())

@@ -26,9 +26,6 @@ func TestServePrunesAfterTheAcksOfItsBacklog(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if name != "one consumer" {
-				sandbox.Full(t)
-			}
 			m := openUndeployed(t)
 			m.oldClaims("copy", "old")
 			for _, id := range []string{"slow", "copy"} {

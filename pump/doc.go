@@ -74,5 +74,5 @@
 //
 // Most of its tests are in other packages:
 //
-//	go test ./test ./test/sim -run 'I[4578]_|Confirm|Stop|Waits|Takeover|Poison|Park|Streaming|Seeds|Corpus'
+//	go test ./test/delivery ./test/sim
 package pump

@@ -19,5 +19,5 @@
 //
 // Beside its own tests, these run it:
 //
-//	go test ./test ./internal/workflow -run 'Prune|Retention|Partition|SlowPass|StalledPass'
+//	go test ./test/retention ./internal/workflow
 package retention

@@ -213,7 +213,9 @@ func TestMoveAHandlerByTheManual(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.FullExcept(t, "with history")
+			if name == "without history" {
+				sandbox.Full(t)
+			}
 			m := newMove(t, policy)
 			m.commit("placed", "cancelled")
 			m.exec(`CREATE TABLE unwanted AS SELECT id FROM outbox WHERE ` + fmt.Sprint(policy == jetstream.DeliverNewPolicy))

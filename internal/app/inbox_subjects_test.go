@@ -277,10 +277,13 @@ func TestVerifyExcusesTheFirstSecondsOfANewConsumer(t *testing.T) {
 	if n := b.unjudged().Consumers[0].BeforeStart; n != 1 {
 		t.Errorf("before_start is %d, want 1", n)
 	}
-	b.startWatcher("--listen=127.0.0.1:0").awaitSeries(`inbox_lost_effects.* 0`)
+	watcher := b.startWatcher("--listen=127.0.0.1:0")
+	watcher.awaitSeries(`inbox_lost_effects.* 0`)
+	watcher.stop()
 
 	b.exec(`INSERT INTO inbox_consumers VALUES ($1, 'billing start', 'billing', $2)`, b.stream, inboxrow.Start{At: time.Now()}.String())
 	b.expect("", exitVerdict, effectCounts{effects.Handled: 1, effects.Lost: 1})
+	b.startWatcher("--listen=127.0.0.1:0").awaitSeries(`inbox_lost_effects.* 1`)
 }
 
 // The test plays a consumer without package inbox, whose filters nothing records.

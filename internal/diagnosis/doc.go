@@ -16,5 +16,5 @@
 //
 // Beside its own tests, these run it on real servers:
 //
-//	go test ./internal/app ./test -run 'Diagnosis|Status|NotReady|AuditFinds'
+//	go test ./internal/app ./test/delivery
 package diagnosis

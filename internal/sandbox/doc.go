@@ -20,6 +20,6 @@
 //	RELAY_TEST_NATS_HOST      a program that calls [Main], to run NATS processes and the shared server without the race detector
 //	RELAY_TEST_PYTHON         the interpreter that has the packages of the examples in Python
 //	RELAY_TEST_NODE_MODULES   the folder node_modules that has the packages of the examples in TypeScript
-//	RELAY_TEST_RUN            which tests run: quick (the default), long, race or full; see [Long], [Raced] and [Full]
-//	RELAY_TEST_LONG           1 is the same as RELAY_TEST_RUN=full
+//	RELAY_TEST_RUN            which tests run: quick (the default), long or full; see [Long] and [Full]. race means long.
+//	RELAY_TEST_FULL           if set, the full run, whatever RELAY_TEST_RUN says; so is RELAY_TEST_LONG
 package sandbox

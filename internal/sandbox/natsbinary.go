@@ -71,3 +71,11 @@ func (cfg *NATSConfig) flags() ([]string, error) {
 	}
 	return args, nil
 }
+
+// NATSName names the subtest for one of [NATSBinaries], or for the embedded server if binary is "".
+func NATSName(binary string) string {
+	if binary == "" {
+		return "embedded"
+	}
+	return filepath.Base(filepath.Dir(binary))
+}

@@ -1,7 +1,6 @@
 package sandbox
 
 import (
-	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -11,55 +10,56 @@ import (
 )
 
 const (
-	runEnv  = "RELAY_TEST_RUN"
-	longEnv = "RELAY_TEST_LONG"
+	runEnv   = "RELAY_TEST_RUN"
+	fullEnv  = "RELAY_TEST_FULL" // the same as RELAY_TEST_RUN=full
+	longEnv  = "RELAY_TEST_LONG" // likewise
+	racedEnv = "RELAY_CI_RACED"  // see [Raced]
 )
 
-// run is a selection of tests. A test says in its first lines which runs it belongs to:
-//
-//	           quick  long  race  full
-//	nothing      x     x     x     x
-//	[Long]             x           x
-//	[Raced]                  x     x
-//	[Full]                         x
-type run string
+// run is a selection of tests. Each includes the one before.
+type run int
 
 const (
-	quickRun run = "quick"
-	longRun  run = "long"
-	raceRun  run = "race"
-	fullRun  run = "full"
+	quickRun run = iota
+	longRun
+	fullRun
 )
 
-// parseRun returns the run that the values of RELAY_TEST_RUN and RELAY_TEST_LONG select.
-func parseRun(name, long string) (run, error) {
-	if name == "" && long != "" {
-		return fullRun, nil
+func (r run) String() string { return [...]string{"quick", "long", "full"}[r] }
+
+// parseRun returns the largest run that an environment asks for. .ci/selected-run has the same rules.
+func parseRun(getenv func(string) string) (run, error) {
+	byName := map[string]run{"": quickRun, "quick": quickRun, "long": longRun, "race": longRun, "full": fullRun}
+	r, known := byName[getenv(runEnv)]
+	if !known {
+		return 0, fmt.Errorf("%s=%s: want quick, long or full", runEnv, getenv(runEnv))
 	}
-	r := cmp.Or(run(name), quickRun)
-	if !slices.Contains([]run{quickRun, longRun, raceRun, fullRun}, r) {
-		return "", fmt.Errorf("%s=%s: want quick, long, race or full", runEnv, name)
+	if getenv(fullEnv) != "" || getenv(longEnv) != "" {
+		return fullRun, nil
 	}
 	return r, nil
 }
 
 // thisRun returns the run that the environment selects. A misspelt name must not pass as a quick run.
 func thisRun() run {
-	r, err := parseRun(os.Getenv(runEnv), os.Getenv(longEnv))
+	r, err := parseRun(os.Getenv)
 	if err != nil {
-		panic(err)
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(2) //nolint:forbidigo // as for a wrong flag; TestMain has no test that could fail
 	}
 	return r
 }
 
-// includes reports whether r has the tests that belong to own.
-func (r run) includes(own run) bool { return r == own || r == fullRun }
+// QuickEnviron returns the environment for a test program that a test starts, and that must have the quick run.
+func QuickEnviron() []string {
+	return append(os.Environ(), runEnv+"=quick", fullEnv+"=", longEnv+"=", racedEnv+"=")
+}
 
 // belongsTo skips the test unless this run includes it, or -run has selected it.
 func belongsTo(t testing.TB, own run) {
 	t.Helper()
 	selected := flag.Lookup("test.run").Value.String() != ""
-	if !selected && !thisRun().includes(own) {
+	if thisRun() < own && !selected {
 		t.Skipf("runs with %s=%s, or with -run", runEnv, own)
 	}
 }
@@ -70,13 +70,20 @@ func Long(t testing.TB) {
 	belongsTo(t, longRun)
 }
 
-// Raced is [Long] for a test of code that runs goroutines. .ci/run runs it with the race detector.
+// Raced is [Long] for a test of code that runs goroutines. Only .ci/run tells the two apart: it has a plain pass and a
+// pass with the race detector, and moves these tests to the second, so that they need not run twice.
 func Raced(t testing.TB) {
 	t.Helper()
-	belongsTo(t, raceRun)
+	switch os.Getenv(racedEnv) {
+	case "now":
+	case "later":
+		t.Skip("runs in the pass with the race detector")
+	default:
+		Long(t)
+	}
 }
 
-// Full begins a test for which .ci/run has no time, unless it is a full run.
+// Full begins a test, or a costly case of a table test, for which the long run has no time.
 func Full(t testing.TB) {
 	t.Helper()
 	belongsTo(t, fullRun)
@@ -87,14 +94,6 @@ func LongExcept(t testing.TB, quick ...string) {
 	t.Helper()
 	if !isCase(t, quick) {
 		Long(t)
-	}
-}
-
-// FullExcept is [Full] for the cases of a table test, except for the subtests with these names.
-func FullExcept(t testing.TB, kept ...string) {
-	t.Helper()
-	if !isCase(t, kept) {
-		Full(t)
 	}
 }
 
@@ -113,8 +112,8 @@ func Scale[T any](quick, thorough T) T {
 	return quick
 }
 
-// Thorough reports whether tests have their larger sizes. The race detector makes them slow enough without.
-func Thorough() bool { return thisRun().includes(longRun) }
+// Thorough reports whether tests have their larger sizes.
+func Thorough() bool { return thisRun() >= longRun }
 
 // FreshSeeds reports whether tests draw seeds that nobody has run before. Only a full run does, so that elsewhere an
 // old and rare bug does not fail an unrelated change.

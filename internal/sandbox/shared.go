@@ -62,7 +62,7 @@ func (s *sharedServers) close() error {
 // run is bound by the processors, so more tests at a time would only raise the load. Many of the other tests wait.
 func parallelTests() int {
 	perProcessor := 5
-	if thisRun() == quickRun {
+	if thisRun() == quickRun && os.Getenv(racedEnv) != "now" {
 		perProcessor = 2
 	}
 	return perProcessor * min(runtime.GOMAXPROCS(0), 3)
@@ -88,6 +88,7 @@ func MoreServers() {
 // looks for leaked goroutines. The result is the exit code.
 func Run(m *testing.M, options ...goleak.Option) int {
 	Main()
+	thisRun() // refuses a wrong name before any server starts
 	shared.templates = &templates{byMajor: map[int]*Postgres{}}
 	code := m.Run()
 	err := shared.close()

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats-server/v2/server"
 )
 
@@ -180,4 +181,15 @@ func Majors(t testing.TB) []int {
 	}
 	slices.Sort(majors)
 	return slices.Compact(majors)
+}
+
+// Connect opens a connection that ends with the test.
+func Connect(t *testing.T, url string) *pgx.Conn {
+	t.Helper()
+	conn, err := pgx.Connect(t.Context(), url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close(context.Background()) })
+	return conn
 }

@@ -10,5 +10,5 @@
 //
 // Beside its own tests, these run it on real servers:
 //
-//	go test ./test -run 'TwoHosts|FormerPrimary|PromotionAlone|Password|AgreeOnAGap|ShareAConnection'
+//	go test ./test/delivery ./test/environment
 package servers

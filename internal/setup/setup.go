@@ -4,7 +4,7 @@
 //
 // Most of its tests are in other packages:
 //
-//	go test ./internal/workflow -run 'Setup'
+//	go test ./internal/workflow
 package setup
 
 import (

@@ -1,9 +1,9 @@
 // Package compat checks that the relay binary still offers what each release did: commands, flags, variables, exit codes,
 // JSON keys, routes, metrics and message headers. Additions pass.
 //
-// testdata has a file for each release, recorded from its binary and never edited:
+// testdata has a file for each release in test/releases, recorded from its binary and never edited:
 //
-//	go test ./test/compat -binary /path/to/relay -record v1.2.3
+//	go test ./test/compat -binary /path/to/relay -record COMMIT
 package compat
 
 import (
@@ -12,16 +12,16 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
+	"github.com/relay/relay/test/releases"
 )
 
 var (
 	binary = flag.String("binary", "", "`path` of the relay to probe; default: build the working tree")
-	record = flag.String("record", "", "write the binary's interface to testdata, as that of this `release`")
+	record = flag.String("record", "", "write the binary's interface to testdata, as that of the release with this `commit`")
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
@@ -42,17 +42,13 @@ func TestInterfaceOfReleases(t *testing.T) {
 		}
 		return
 	}
-	releases, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(releases) == 0 {
-		t.Fatalf("no release is recorded: %v", err)
-	}
-	for _, file := range releases {
-		text, err := os.ReadFile(file)
+	for _, release := range releases.All() {
+		text, err := os.ReadFile(filepath.Join("testdata", release.Commit+".txt"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, gone := range present.lacks(parseSurface(string(text))) {
-			t.Errorf("release %s had %s", strings.TrimSuffix(filepath.Base(file), ".txt"), gone)
+			t.Errorf("release %s had %s", release.Version, gone)
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package mutant
 
 import (
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -78,7 +77,7 @@ func (tests inboxTests) runQuick(t *testing.T, name, fault string) (string, erro
 	others := slices.DeleteFunc(slices.Clone(tests.names), func(other string) bool { return other == name })
 	cmd := exec.CommandContext(t.Context(), tests.program, "-test.skip=^("+strings.Join(others, "|")+")$")
 	cmd.Dir = tests.dir
-	cmd.Env = append(os.Environ(), "RELAY_TEST_RUN=quick", "MUTANT="+fault)
+	cmd.Env = append(sandbox.QuickEnviron(), "MUTANT="+fault)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

@@ -1,13 +1,13 @@
 package main
 
 import (
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/mutant"
 )
 
@@ -69,7 +69,7 @@ func runGuards(t *testing.T) {
 			prove := func(fault string) (string, error) {
 				cmd := exec.CommandContext(t.Context(), program, "-test.run="+g.proof)
 				cmd.Dir = filepath.Join(root, g.pkg)
-				cmd.Env = append(os.Environ(), "RELAY_TEST_RUN=quick", "MUTANT="+fault)
+				cmd.Env = append(sandbox.QuickEnviron(), "MUTANT="+fault)
 				out, err := cmd.CombinedOutput()
 				return string(out), err
 			}

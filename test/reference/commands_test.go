@@ -1,7 +1,6 @@
 package reference
 
 import (
-	"errors"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -9,26 +8,25 @@ import (
 	"io/fs"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
 
-// testCommand matches the command with which a package's comment ends if its tests are in other packages. The pattern
-// has no parentheses and no subtests, so each part between two bars is a pattern by itself.
-var testCommand = regexp.MustCompile(`\n\tgo test ((?:\./\S+ )+)-run '([^'()/]+)'\n$`)
+// testCommand matches the command with which a package's comment names the other folders that have its tests.
+var testCommand = regexp.MustCompile(`(?m)^\tgo test (\./.*)$`)
 
-// go test passes if its pattern selects nothing, so a renamed test would leave such a command silently useless.
+// go test passes in a folder without tests, so a move would leave such a command silently useless.
 func TestCommandsOfPackageCommentsSelectTests(t *testing.T) {
 	t.Parallel()
 	tests, comments := parseRepository(t)
 	commands := 0
 	for file, comment := range comments {
-		if !strings.Contains(comment, "\tgo test ./") || !strings.Contains(comment, " -run ") {
+		command := testCommand.FindStringSubmatch(comment)
+		if command == nil || strings.HasPrefix(file, "test/") { // those explain their own flags
 			continue
 		}
 		commands++
-		if err := checkTestCommand(comment, tests); err != nil {
+		if err := checkTestCommand(command[1], tests); err != nil {
 			t.Errorf("%s: %v", file, err)
 		}
 	}
@@ -39,55 +37,23 @@ func TestCommandsOfPackageCommentsSelectTests(t *testing.T) {
 
 func TestCheckOfATestCommand(t *testing.T) {
 	t.Parallel()
-	tests := map[string][]string{"a": {"TestPrune", "TestVerify"}, "b": {"TestAudit"}}
-	for command, want := range map[string]string{
-		"./a ./b -run 'Prune|Audit'":       "<nil>",
-		"./a -run 'Prune|Audit'":           `"Audit" selects no test`,
-		"./a -run 'Prune|'":                "the pattern has an empty alternative",
-		"./a ./b -run 'Prune'":             "no test of ./b is selected",
-		"./gone ./a -run 'Prune'":          "no test of ./gone is selected",
-		"./a -run 'Test(Prune|Audit)'":     errNoTestCommand.Error(),
-		"./a -run 'Prune'\n\nFurther text": errNoTestCommand.Error(),
+	tests := map[string][]string{"a": {"TestPrune"}, "b": {"TestAudit"}}
+	for arguments, want := range map[string]string{
+		"./a ./b":        "<nil>",
+		"./a ./gone":     "./gone is no folder with tests",
+		"./a -run Prune": "-run is no folder with tests",
 	} {
-		if got := fmt.Sprint(checkTestCommand("Package p.\n\n\tgo test "+command+"\n", tests)); got != want {
-			t.Errorf("%s: got %s, want %s", command, got, want)
+		if got := fmt.Sprint(checkTestCommand(arguments, tests)); got != want {
+			t.Errorf("%s: got %s, want %s", arguments, got, want)
 		}
 	}
 }
 
-var errNoTestCommand = errors.New("the comment does not end with a line such as: go test ./test -run 'Prune|Retention'")
-
-// checkTestCommand returns an error unless each alternative of the command's pattern selects a test, and each of its
-// packages has a selected test. tests has the names of the tests by folder.
-func checkTestCommand(comment string, tests map[string][]string) error {
-	command := testCommand.FindStringSubmatch(comment)
-	if command == nil {
-		return errNoTestCommand
-	}
-	folders := strings.Fields(command[1])
-	selectedIn := map[string]bool{}
-	for alternative := range strings.SplitSeq(command[2], "|") {
-		if alternative == "" {
-			return errors.New("the pattern has an empty alternative")
-		}
-		pattern, err := regexp.Compile(alternative)
-		if err != nil {
-			return err
-		}
-		selects := false
-		for _, folder := range folders {
-			if slices.ContainsFunc(tests[filepath.Clean(folder)], pattern.MatchString) {
-				selects = true
-				selectedIn[folder] = true
-			}
-		}
-		if !selects {
-			return fmt.Errorf("%q selects no test", alternative)
-		}
-	}
-	for _, folder := range folders {
-		if !selectedIn[folder] {
-			return fmt.Errorf("no test of %s is selected", folder)
+// checkTestCommand returns an error unless each argument of go test is a folder with tests. tests has their names by folder.
+func checkTestCommand(arguments string, tests map[string][]string) error {
+	for folder := range strings.FieldsSeq(arguments) {
+		if len(tests[filepath.Clean(folder)]) == 0 {
+			return fmt.Errorf("%s is no folder with tests", folder)
 		}
 	}
 	return nil

@@ -7,7 +7,7 @@
 //
 // Most of its tests are in other packages:
 //
-//	go test ./internal/app -run 'Verify|Effects|Replay|RolledBack|Expired'
+//	go test ./internal/app
 package effects
 
 import (

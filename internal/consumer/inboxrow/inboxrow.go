@@ -5,7 +5,7 @@
 //
 // Most of its tests are in other packages:
 //
-//	go test ./internal/app -run 'Inbox|Effects|VerifyFollows|TheStart|RecordedStart'
+//	go test ./inbox ./internal/app
 package inboxrow
 
 import (

@@ -71,5 +71,5 @@
 //
 // Beside its own tests, these run it:
 //
-//	go test ./test -run 'Audit|Sweep|Ledger.*Expire|HalfDetached|DroppedClaims|VerifiedTime|ShortPath'
+//	go test ./test/evidence
 package audit

@@ -8,7 +8,7 @@
 //
 // Beside its own tests, these run it on real servers:
 //
-//	go test ./test -run 'Heal|ShortPath|Backdating|Clone|SecondPrimary'
+//	go test ./test/evidence
 package healing
 
 import (

@@ -16,5 +16,5 @@
 //
 // Beside its own tests, these run it on real servers:
 //
-//	go test ./test -run 'Ledger|Receipt|DroppedClaims|ErasedState|PurgeStays|LostHistory'
+//	go test ./test/evidence
 package ledger

@@ -24,5 +24,5 @@
 //
 // Most of its tests are in other packages:
 //
-//	go test ./test ./balance -run 'Verify|Repair|Prune|Audit|ShortPath|Evidence|Receipt|Ledger|RolledBack'
+//	go test ./test/evidence ./test/retention ./balance
 package reconcile

@@ -7,7 +7,7 @@
 //
 // Most of its tests are in other packages:
 //
-//	go test ./test ./balance -run 'Migration|Snapshot|GivesWay|Restarting|Sweep|Scan|PruneReads|RowSecurity'
+//	go test ./test/evidence ./test/retention ./balance
 package rowset
 
 import (

@@ -22,5 +22,5 @@
 //
 // Most of its tests are in other packages:
 //
-//	go test ./internal/app ./test -run 'Doctor|Status'
+//	go test ./internal/app ./test/manual
 package checkup

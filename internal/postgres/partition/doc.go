@@ -12,5 +12,5 @@
 //
 // Its tests are in other packages:
 //
-//	go test ./test ./internal/workflow -run 'Partition'
+//	go test ./test/retention ./internal/workflow
 package partition

@@ -7,7 +7,7 @@
 //
 // Its tests are in other packages:
 //
-//	go test ./test ./internal/workflow -run 'ErasedState|WithoutState|AllState|TheState|StoredSetup|Ledger'
+//	go test ./test/evidence ./internal/workflow
 package state
 
 import (

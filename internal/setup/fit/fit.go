@@ -9,7 +9,7 @@
 //
 // Beside its own tests, these run it on real servers:
 //
-//	go test ./test -run 'OtherTables|ProposedColumns'
+//	go test ./test/environment
 package fit
 
 import (

@@ -7,7 +7,7 @@
 //
 // Most of its tests are in other packages:
 //
-//	go test ./internal/app -run 'Runbook|Explain'
+//	go test ./internal/app
 package runbook
 
 import (

@@ -1,0 +1,155 @@
+package manual
+
+import (
+	"context"
+	"encoding/json"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+func TestProcedureMoveStream(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, current := range map[string]bool{"a current backup": true, "an older backup": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := followChecklist(t, checklist{})
+			p.judge(aftermath{})
+			p.outlastDuplicateWindow()
+			var backup streamBackup
+			if !current {
+				backup = p.backUpStream()
+				p.more(20)
+			}
+			p.open("maintenance.md", "Move the stream")
+			p.stopRelays()
+			p.stopConsumer()
+			if current {
+				backup = p.backUpStream()
+			}
+			p.broker.Stop()
+			p.useNATS(false)
+			p.restoreStream(backup)
+			p.more(20)
+			if !current {
+				p.repairs(p.quoted("relay repair"))
+			}
+			p.startRelays()
+			p.startConsumer()
+			p.judge(aftermath{})
+		})
+	}
+}
+
+// The stream has the checklist's max_age, and its newest events are younger than the audit's last look at it.
+func TestProcedureLostStream(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	p := followChecklist(t, checklist{})
+	p.judge(aftermath{})
+	p.more(20)
+	p.stopRelays()
+	p.losesStream()
+	p.repairs(p.quoted("relay repair"))
+	p.startRelays()
+	p.startConsumer()
+	p.judge(aftermath{})
+}
+
+// Nobody stops the relays, so they publish into the new stream, and report the gap. A cluster needs no confirm delay, under
+// which the leader would send the lost events again by itself.
+func TestProcedureLostStreamBesideALeader(t *testing.T) {
+	t.Parallel()
+	sandbox.Full(t)
+	p := followChecklist(t, checklist{cluster: true})
+	p.judge(aftermath{})
+	p.more(20)
+	p.losesStream()
+	sandbox.WaitFor(t, harness.Limit, "the leader reports the gap", func() (bool, error) {
+		return strings.Contains(p.log(), "code=slot_gap"), nil
+	})
+	p.succeeds(p.quoted("relay repair") + " --yes")
+	p.startConsumer()
+	p.judge(aftermath{late: true})
+}
+
+// losesStream deletes the stream, and pastes the command that status prints for a new one.
+func (p *production) losesStream() {
+	p.t.Helper()
+	before := p.stream().CachedInfo().Config
+	p.stopConsumer() // first, because Serve returns an error once it notices that its JetStream consumer is gone
+	p.must(p.js.DeleteStream(p.t.Context(), before.Name))
+	p.more(20)
+
+	p.open("maintenance.md", "Move the stream")
+	_, status := p.run(p.quoted("relay status"))
+	create := regexp.MustCompile(p.quoted("relay setup") + ".*").FindString(status)
+	p.succeeds(create + ` --nats-url "$ADMIN_NATS_URL"`)
+	if after := p.stream().CachedInfo().Config; after.MaxAge != before.MaxAge || after.Replicas != before.Replicas {
+		p.t.Errorf("%s creates a stream with a max_age of %s and %d replicas", create, after.MaxAge, after.Replicas)
+	}
+	p.outlastDuplicateWindow()
+}
+
+// streamBackup is what nats stream backup writes. These tests send that program's requests.
+type streamBackup struct {
+	request server.JSApiStreamRestoreRequest
+	chunks  [][]byte
+}
+
+func (p *production) backUpStream() (backup streamBackup) {
+	p.t.Helper()
+	chunks, err := p.js.Conn().SubscribeSync(nats.NewInbox())
+	p.must(err)
+	var snapshot server.JSApiStreamSnapshotResponse
+	p.must(json.Unmarshal(p.request("$JS.API.STREAM.SNAPSHOT.OUTBOX", p.encode(server.JSApiStreamSnapshotRequest{DeliverSubject: chunks.Subject})), &snapshot))
+	p.must(snapshot.ToError())
+	backup.request = server.JSApiStreamRestoreRequest{Config: *snapshot.Config, State: *snapshot.State}
+	for {
+		chunk, err := chunks.NextMsg(sandbox.Stretch(harness.Limit))
+		p.must(err)
+		if len(chunk.Data) == 0 {
+			return backup
+		}
+		backup.chunks = append(backup.chunks, chunk.Data)
+		if chunk.Reply != "" {
+			p.must(chunk.Respond(nil))
+		}
+	}
+}
+
+func (p *production) restoreStream(backup streamBackup) {
+	p.t.Helper()
+	var restore server.JSApiStreamRestoreResponse
+	p.must(json.Unmarshal(p.request("$JS.API.STREAM.RESTORE.OUTBOX", p.encode(backup.request)), &restore))
+	p.must(restore.ToError())
+	for _, chunk := range backup.chunks {
+		p.request(restore.DeliverSubject, chunk)
+	}
+	var created server.JSApiStreamCreateResponse
+	p.must(json.Unmarshal(p.request(restore.DeliverSubject, nil), &created))
+	p.must(created.ToError())
+}
+
+func (p *production) request(subject string, body []byte) []byte {
+	p.t.Helper()
+	ctx, cancel := context.WithTimeout(p.t.Context(), sandbox.Stretch(harness.Limit))
+	defer cancel()
+	response, err := p.js.Conn().RequestWithContext(ctx, subject, body)
+	p.must(err)
+	return response.Data
+}
+
+func (p *production) encode(request any) []byte {
+	p.t.Helper()
+	body, err := json.Marshal(request)
+	p.must(err)
+	return body
+}
