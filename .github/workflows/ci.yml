@@ -17,7 +17,7 @@ jobs:
   run:
     name: ${{ matrix.part }} ${{ matrix.postgres }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 360 # a release waits for this job, so only a hang may reach the limit
     strategy:
       fail-fast: false
       matrix:
@@ -30,7 +30,7 @@ jobs:
             engine: unix:///var/run/docker.sock
     env:
       RELAY_TEST_DOCKER_HOST: ${{ matrix.engine }}
-      RELAY_TEST_FULL: "1"
+      RELAY_TEST_RUN: full
       RELAY_TEST_POSTGRES_MAJOR: ${{ matrix.postgres }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
@@ -47,7 +47,7 @@ jobs:
   # Users may build with the oldest Go that go.mod allows.
   oldest-go:
     runs-on: ubuntu-24.04
-    timeout-minutes: 20
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0

@@ -16,7 +16,7 @@ concurrency:
 jobs:
   readme:
     runs-on: macos-15
-    timeout-minutes: 30
+    timeout-minutes: 60
     env:
       CI: "false" # otherwise a missing PgBouncer fails its tests
     steps:

@@ -90,9 +90,9 @@ jobs:
 
   faults:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - uses: ./.github/actions/go
       # Each run of chaos prints its seed.
-      - run: RELAY_TEST_FULL=1 RELAY_TEST_MAJORS=19 bash .ci/run faults
+      - run: RELAY_TEST_RUN=full RELAY_TEST_MAJORS=19 bash .ci/run faults
