@@ -97,7 +97,7 @@
 //
 // # Tests
 //
-// Most of its tests are in other packages:
+// Most of its tests are in other packages (RELAY_TEST_RUN=long adds the slow ones):
 //
 //	go test ./test/evidence ./internal/app
 package balance

@@ -40,7 +40,7 @@ func blockedUntil(released <-chan struct{}) func(context.Context, pgx.Tx, Messag
 
 // No partition has 64 MiB waiting, but both together have.
 //
-// This test and the next are not in the race run, where so much memory stalls the tests beside them.
+// This test and the next are not in the pass with the race detector, where so much memory stalls the tests beside them.
 func TestLargeBacklogNamesMaxAckPending(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -17,7 +17,7 @@
 //
 // # Tests
 //
-// Beside its own tests, these run it:
+// Beside its own tests, these run it (RELAY_TEST_RUN=long adds the slow ones):
 //
-//	go test ./test/retention ./internal/workflow
+//	go test ./test/retention ./test/evidence ./internal/workflow
 package retention

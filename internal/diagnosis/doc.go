@@ -14,7 +14,7 @@
 //
 // # Tests
 //
-// Beside its own tests, these run it on real servers:
+// Beside its own tests, these run it on real servers (RELAY_TEST_RUN=long adds the slow ones):
 //
-//	go test ./internal/app ./test/delivery
+//	go test ./internal/app ./test/delivery ./test/evidence
 package diagnosis

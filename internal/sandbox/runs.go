@@ -72,6 +72,7 @@ func Long(t testing.TB) {
 
 // Raced is [Long] for a test of code that runs goroutines. Only .ci/run tells the two apart: it has a plain pass and a
 // pass with the race detector, and moves these tests to the second, so that they need not run twice.
+// So a test and its subtests must not mix the two markers: neither pass would run such a subtest.
 func Raced(t testing.TB) {
 	t.Helper()
 	switch os.Getenv(racedEnv) {

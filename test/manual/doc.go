@@ -1,4 +1,4 @@
-// Package manual runs the steps that the manual prints. It reads them from the pages, so a wrong page fails its test.
+// Package manual runs the steps that the manual prints. It reads them from the pages, mostly in the long run.
 // The checks that need no server, such as those of links, are in test/reference. Its files begin with:
 //
 //	guide        docs/guide.md, and the output that it shows

@@ -4,7 +4,7 @@
 // Once a handler's SET has hidden the inbox's tables, Do, Ask and DoMarked of a [Database] restore search_path and
 // role, so a caller cannot forget that.
 //
-// Most of its tests are in other packages:
+// Most of its tests are in other packages (RELAY_TEST_RUN=long adds the slow ones):
 //
 //	go test ./inbox
 package inboxdb

@@ -3,7 +3,7 @@
 //
 // # Tests
 //
-// Most of its tests are in other packages:
+// Most of its tests are in other packages (RELAY_TEST_RUN=long adds the slow ones):
 //
 //	go test ./inbox ./internal/app
 package inboxrow

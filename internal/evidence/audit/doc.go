@@ -69,7 +69,7 @@
 //
 // # Tests
 //
-// Beside its own tests, these run it:
+// Beside its own tests, these run it (RELAY_TEST_RUN=long adds the slow ones):
 //
 //	go test ./test/evidence
 package audit

@@ -10,7 +10,7 @@
 //
 // # Tests
 //
-// Its tests are in other packages:
+// Its tests are in other packages (RELAY_TEST_RUN=long adds the slow ones):
 //
 //	go test ./test/retention ./internal/workflow
 package partition

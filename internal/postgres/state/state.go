@@ -5,7 +5,7 @@
 //
 // # Tests
 //
-// Its tests are in other packages:
+// Its tests are in other packages (RELAY_TEST_RUN=long adds the slow ones):
 //
 //	go test ./test/evidence ./internal/workflow
 package state

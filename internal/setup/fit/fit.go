@@ -7,7 +7,7 @@
 //
 // # Tests
 //
-// Beside its own tests, these run it on real servers:
+// Beside its own tests, these run it on real servers (RELAY_TEST_RUN=long adds the slow ones):
 //
 //	go test ./test/environment
 package fit
