@@ -2,6 +2,9 @@
 version: 2
 project_name: relay
 
+before:
+  hooks: [sh clients/build.sh]
+
 builds:
   # As in the Dockerfile; test/compose compares the two.
   - env: [CGO_ENABLED=0]
@@ -24,9 +27,14 @@ archives:
       - {src: "docs/**.{md,png,svg}", info: {mtime: "{{ .CommitDate }}"}}
       - {src: "deploy/*/**", info: {mtime: "{{ .CommitDate }}"}}
       - {src: "examples/*/**", info: {mtime: "{{ .CommitDate }}"}} # the manual links to them
+      - {src: "clients/python/{LICENSE,README.md,pyproject.toml}", info: {mtime: "{{ .CommitDate }}"}}
+      - {src: "clients/python/src/relay_inbox/*.{py,sql,typed}", info: {mtime: "{{ .CommitDate }}"}}
+      - {src: "clients/typescript/{LICENSE,README.md,inbox.sql,package.json,tsconfig.json}", info: {mtime: "{{ .CommitDate }}"}}
+      - {src: "clients/typescript/src/*.ts", info: {mtime: "{{ .CommitDate }}"}}
 
 checksum:
   name_template: checksums.txt
+  extra_files: [{glob: "clients/dist/*"}]
 
 sboms:
   - artifacts: archive
@@ -44,6 +52,7 @@ changelog:
 
 release:
   prerelease: auto
+  extra_files: [{glob: "clients/dist/*"}]
   header: |
     [What changed](https://github.com/relay/relay/blob/{{ .Tag }}/CHANGELOG.md)
     and [how to check a download](https://github.com/relay/relay/blob/{{ .Tag }}/SECURITY.md#check-a-download).

@@ -2,6 +2,8 @@ module github.com/relay/relay
 
 go 1.26.0
 
+ignore node_modules // some packages of npm contain Go code
+
 require (
 	github.com/agnivade/levenshtein v1.2.2
 	github.com/cenkalti/backoff/v5 v5.0.3

@@ -5,7 +5,7 @@ on:
     tags: ["v*"]
   # Who changes how a release is made sees it built, and nothing is published.
   pull_request:
-    paths: [.github/workflows/release.yml, .goreleaser.yaml, Dockerfile, .dockerignore, deploy/notices.sh]
+    paths: [.github/workflows/release.yml, .goreleaser.yaml, Dockerfile, .dockerignore, deploy/notices.sh, clients/build.sh]
 
 permissions: {}
 
@@ -39,6 +39,7 @@ jobs:
       - run: go run "$GORELEASER" release --snapshot --skip=sbom,sign
       - run: dist/relay_linux_amd64_v1/relay version | grep SNAPSHOT
       - run: for archive in dist/*.tar.gz; do tar -tzf "$archive" LICENSE THIRD_PARTY_NOTICES; done
+      - run: grep '\.whl$' dist/checksums.txt && grep '\.tgz$' dist/checksums.txt
       - run: docker buildx create --use && docker buildx build --platform linux/amd64,linux/arm64 .
 
   publish:

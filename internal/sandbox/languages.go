@@ -13,50 +13,102 @@ const (
 	NodeModulesEnv = "RELAY_TEST_NODE_MODULES"
 )
 
+// clientsFolder has relay's packages in other languages, seen from a package such as test/clients.
+const clientsFolder = "../../clients"
+
 // Python returns an interpreter that has nats-py and psycopg. Without one it skips the test.
 func Python(t testing.TB) string {
 	t.Helper()
-	if interpreter := os.Getenv(PythonEnv); interpreter != "" {
-		return interpreter
+	interpreter := os.Getenv(PythonEnv)
+	if interpreter == "" {
+		t.Skipf("no packages for Python (%s names an interpreter that has them; .ci/run makes one)", PythonEnv)
 	}
-	if err := exec.CommandContext(t.Context(), "python3", "-c", "import nats, psycopg").Run(); err != nil {
-		t.Skipf("no python3 with nats-py and psycopg (%s names one): %v", PythonEnv, err)
-	}
-	return "python3"
+	return interpreter
 }
 
-// CompileTypeScript copies files into a new folder, which it returns, and checks the types of the .mts files among them.
-// The compiler also makes .mjs files of them, for a Node.js that does not run TypeScript yet, and refuses what a newer one
-// could not run as it is. Without the packages it skips the test.
-func CompileTypeScript(t testing.TB, files ...string) string {
+// CopyPython copies files into a new folder, which it returns. They can import relay_inbox there.
+func CopyPython(t testing.TB, files ...string) string {
+	t.Helper()
+	dir := CopyFiles(t, files...)
+	if err := os.CopyFS(dir, os.DirFS(clientsFolder+"/python/src")); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// NodeModules returns the folder of the packages for Node.js. Without one it skips the test.
+func NodeModules(t testing.TB) string {
 	t.Helper()
 	modules := os.Getenv(NodeModulesEnv)
 	if modules == "" {
 		t.Skipf("no packages for Node.js (%s names their folder; .ci/run makes one)", NodeModulesEnv)
 	}
-	dir := CopyFiles(t, files...)
-	// Node.js looks for packages beside the program.
-	if err := os.Symlink(modules, filepath.Join(dir, "node_modules")); err != nil {
+	return modules
+}
+
+// NodeFolder returns a new folder in which Node.js finds the [NodeModules], and which can have further ones of its own.
+func NodeFolder(t testing.TB) string {
+	t.Helper()
+	parent := t.TempDir()
+	if err := os.Symlink(NodeModules(t), filepath.Join(parent, "node_modules")); err != nil {
 		t.Fatal(err)
 	}
-	args := []string{"--strict", "--module", "nodenext", "--erasableSyntaxOnly", "--verbatimModuleSyntax"}
+	dir := filepath.Join(parent, "service")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// CopyTypeScriptClient copies the source of the package relay-inbox to a folder, without what a build has left there.
+func CopyTypeScriptClient(t testing.TB, to string) {
+	t.Helper()
+	const from = clientsFolder + "/typescript/"
+	if err := os.CopyFS(filepath.Join(to, "src"), os.DirFS(from+"src")); err != nil {
+		t.Fatal(err)
+	}
+	copyFiles(t, to, from+"package.json", from+"tsconfig.json", from+"inbox.sql", from+"LICENSE", from+"README.md")
+}
+
+// CompileTypeScript copies files into a new folder, which it returns, and checks the types of the .mts files among them.
+// The compiler also makes .mjs files of them, for a Node.js that does not run TypeScript yet, and refuses what a newer one
+// could not run as it is. They can import relay-inbox. Without the packages it skips the test.
+func CompileTypeScript(t testing.TB, files ...string) string {
+	t.Helper()
+	dir := NodeFolder(t)
+	client := filepath.Join(dir, "node_modules", "relay-inbox")
+	CopyTypeScriptClient(t, client)
+	runTSC(t, client)
+	copyFiles(t, dir, files...)
+	args := []string{"--strict", "--skipLibCheck", "--module", "nodenext", "--erasableSyntaxOnly", "--verbatimModuleSyntax"}
 	for _, file := range files {
 		if filepath.Ext(file) == ".mts" {
 			args = append(args, filepath.Base(file))
 		}
 	}
-	compiler := exec.CommandContext(t.Context(), filepath.Join(modules, ".bin", "tsc"), args...)
+	runTSC(t, dir, args...)
+	return dir
+}
+
+func runTSC(t testing.TB, dir string, args ...string) {
+	t.Helper()
+	compiler := exec.CommandContext(t.Context(), filepath.Join(NodeModules(t), ".bin", "tsc"), args...)
 	compiler.Dir = dir
 	if out, err := compiler.CombinedOutput(); err != nil {
 		t.Fatalf("tsc: %v\n%s", err, out)
 	}
-	return dir
 }
 
 // CopyFiles copies files into a new folder, which it returns.
 func CopyFiles(t testing.TB, files ...string) string {
 	t.Helper()
 	dir := t.TempDir()
+	copyFiles(t, dir, files...)
+	return dir
+}
+
+func copyFiles(t testing.TB, dir string, files ...string) {
+	t.Helper()
 	for _, file := range files {
 		content, err := os.ReadFile(file)
 		if err != nil {
@@ -66,5 +118,4 @@ func CopyFiles(t testing.TB, files ...string) string {
 			t.Fatal(err)
 		}
 	}
-	return dir
 }

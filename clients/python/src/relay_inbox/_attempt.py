@@ -1,0 +1,118 @@
+"""One call of a handler, and the connection that keeps its writes inside its transaction."""
+
+import asyncio
+import inspect
+import time
+from collections.abc import Coroutine
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import Any
+
+import psycopg
+from psycopg.pq import TransactionStatus
+
+from ._errors import AttemptError, describe
+from ._message import Handler, Message
+
+_CANCEL_SECONDS = 11  # psycopg takes up to ten to cancel a statement
+
+
+@dataclass
+class _Attempt:
+    ended: bool = False
+    unfinished: int = 0  # statements
+    waiting: asyncio.Task[Any] | None = None  # for PostgreSQL
+
+
+# Each task that a handler starts inherits this, so the connection can tell whose statement it gets.
+_current: ContextVar[_Attempt | None] = ContextVar("attempt", default=None)
+
+
+def _counted(statement: Coroutine[Any, Any, Any]) -> Coroutine[Any, Any, Any]:
+    """Count a statement until it has run. One that lacks its await never runs, and its event must not be acked."""
+    attempt = _current.get()
+    if attempt is None:
+        return statement
+
+    async def run() -> Any:
+        try:
+            return await statement
+        finally:
+            attempt.unfinished -= 1
+
+    attempt.unfinished += 1
+    return run()
+
+
+class Cursor(psycopg.AsyncCursor[Any]):
+    def execute(self, *args: Any, **kwargs: Any) -> Any:
+        return _counted(super().execute(*args, **kwargs))
+
+    def executemany(self, *args: Any, **kwargs: Any) -> Any:
+        return _counted(super().executemany(*args, **kwargs))
+
+
+class Connection(psycopg.AsyncConnection[Any]):
+    def execute(self, *args: Any, **kwargs: Any) -> Any:
+        return _counted(super().execute(*args, **kwargs))
+
+    async def wait(self, *args: Any, **kwargs: Any) -> Any:
+        """psycopg sends every statement through this method."""
+        attempt = _current.get()
+        if attempt is None:
+            return await super().wait(*args, **kwargs)
+        if attempt.ended or self.pgconn.transaction_status == TransactionStatus.IDLE:
+            raise psycopg.ProgrammingError("the handler's transaction has ended, so the statement is refused")
+        attempt.waiting = asyncio.current_task()
+        try:
+            return await super().wait(*args, **kwargs)
+        finally:
+            attempt.waiting = None
+
+
+async def call_handler(tx: Connection, handler: Handler, message: Message, timeout: float) -> None:
+    """Return if the transaction may commit. Otherwise close the connection, and raise AttemptError or an outage."""
+    attempt = _Attempt()
+
+    async def call() -> None:
+        _current.set(attempt)
+        if inspect.iscoroutine(await handler(tx, message)):
+            attempt.unfinished += 1
+
+    deadline = time.monotonic() + timeout
+    task = asyncio.create_task(call())
+    task.add_done_callback(lambda _: task.cancelled() or task.exception())  # else asyncio logs an error after a timeout
+    try:
+        try:
+            await asyncio.wait([task], timeout=timeout)
+        finally:
+            attempt.ended = True
+        # A handler that blocks the event loop is done by now. If it has outlasted the idle timeout, its connection is
+        # broken, which must not pass for an outage.
+        if not task.done() or time.monotonic() > deadline:
+            raise AttemptError(f"the handler has exceeded its timeout of {timeout:g} s")
+        _judge(tx, attempt, task)
+    except BaseException:
+        running = {task, attempt.waiting or task}
+        for leftover in running:
+            leftover.cancel()
+        await asyncio.wait(running, timeout=_CANCEL_SECONDS)
+        await tx.close()
+        raise
+
+
+def _judge(tx: Connection, attempt: _Attempt, task: asyncio.Task[None]) -> None:
+    """Raise unless a handler that has ended in time has also succeeded."""
+    err = asyncio.CancelledError("the handler was cancelled") if task.cancelled() else task.exception()
+    if tx.broken:
+        raise psycopg.OperationalError(f"the connection has broken during the handler: {err}")
+    if err is not None:
+        raise AttemptError(describe(err)) from err
+    if attempt.unfinished or tx.lock.locked():
+        raise AttemptError("the handler has returned before its statements had run: await each of them")
+    if tx.pgconn.transaction_status == TransactionStatus.INERROR:
+        raise AttemptError(
+            "a statement has failed, and the handler has caught its error: use ON CONFLICT or a savepoint"
+        )
+    if tx.pgconn.transaction_status != TransactionStatus.INTRANS:
+        raise AttemptError("the handler has ended its transaction")

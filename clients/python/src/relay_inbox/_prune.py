@@ -1,0 +1,80 @@
+"""Deletes old ids once a day, in short steps between the events."""
+
+import logging
+import time
+from collections.abc import AsyncGenerator
+from datetime import timedelta
+
+from ._consumer import SECOND, Consumer
+from ._database import Database
+from ._errors import OUTAGES, describe
+
+log = logging.getLogger("relay_inbox")
+
+_DAY_SECONDS = 86_400
+_RETRY_SECONDS = 600
+_MARGIN = timedelta(minutes=1)  # between the clocks of two servers
+_BLOCKS = 128  # of the table, for one statement
+
+_RAISE_HORIZON = """INSERT INTO inbox_horizons AS h (consumer, pruned_before) VALUES (%s, to_timestamp(%s))
+    ON CONFLICT (consumer) DO UPDATE SET pruned_before = greatest(h.pruned_before, excluded.pruned_before)"""
+_SIZE = "SELECT pg_relation_size('processed_events') / current_setting('block_size')::int"
+# A team's own table can have a date, or a time in an unknown zone. Its rows stay for another day.
+_DELETE = """DELETE FROM processed_events p WHERE ctid >= %s::tid AND ctid < %s::tid AND consumer = %s
+    AND processed_at < to_timestamp(%s)
+        - CASE pg_typeof(processed_at) WHEN 'timestamptz'::regtype THEN interval '0' ELSE '1 day' END
+    AND NOT EXISTS (SELECT FROM inbox_held h WHERE h.consumer = p.consumer AND h.event_id = p.event_id)"""
+
+
+class Pruner:
+    """One task owns it."""
+
+    def __init__(self, name: str, age: timedelta, db: Database, consumer: Consumer) -> None:
+        self._name = name
+        self._age = age
+        self._db = db
+        self._consumer = consumer
+        self._steps = self._prune()
+        self._due = 0.0
+
+    async def step(self) -> None:
+        """Take the next step if it is due. A failure only postpones the prune."""
+        if time.monotonic() < self._due:
+            return
+        try:
+            pause = await anext(self._steps)
+        except StopAsyncIteration:
+            self._steps = self._prune()
+            pause = _DAY_SECONDS
+        except OUTAGES as err:
+            log.warning("cannot prune, trying again later: %s", describe(err))
+            self._steps = self._prune()
+            pause = _RETRY_SECONDS
+        self._due = time.monotonic() + pause
+
+    async def _prune(self) -> AsyncGenerator[float]:
+        """Yield the seconds until the next step."""
+        (cut_off,) = await self._db.row("SELECT extract(epoch FROM now())::float8 - %s", self._age.total_seconds())
+        stream = await self._consumer.stream_info()
+        max_age = timedelta(seconds=stream["config"]["max_age"] / SECOND)
+        if not max_age or self._age < max_age + _MARGIN:
+            log.warning(
+                "not pruning: the age must exceed the stream's max_age (%s) by a minute", max_age or "unlimited"
+            )
+            return
+        # The backlog can have a repair's copy of an old event, whose id is renewed only when the copy is handled.
+        while not await self._has_acked(stream["state"]["last_seq"]):
+            yield 1
+        await self._db.execute(_RAISE_HORIZON, self._name, cut_off)
+        (blocks,) = await self._db.row(_SIZE)
+        deleted = 0
+        for block in range(0, blocks, _BLOCKS):
+            batch = await self._db.execute(_DELETE, f"({block},0)", f"({block + _BLOCKS},0)", self._name, cut_off)
+            deleted += batch.rowcount
+            yield 0.1
+        log.info("pruned %d ids", deleted)
+
+    async def _has_acked(self, sequence: int) -> bool:
+        info = await self._consumer.info()
+        is_idle = info["num_pending"] == info["num_ack_pending"] == 0  # a filter can keep the ack floor behind
+        return bool(is_idle or info["ack_floor"]["stream_seq"] >= sequence)

@@ -1,0 +1,71 @@
+// The service's connection to NATS.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import {
+  connect,
+  InvalidArgumentError,
+  type NatsConnection,
+  type NodeConnectionOptions,
+} from "@nats-io/transport-node";
+import { type Config, defined } from "./config.js";
+import { describe } from "./errors.js";
+
+/** Waits for a server, and returns nothing if the service is stopped first. The client then reconnects by itself. */
+export async function connectBroker(config: Config): Promise<NatsConnection | undefined> {
+  const options = { name: config.name, ...optionsOf(config.natsUrl), ...defined(config.natsOptions ?? {}) };
+  while (!config.signal.aborted) {
+    try {
+      const nc = await connect(options);
+      restoreServers(nc, [options.servers ?? []].flat());
+      void logErrors(nc, config); // until the connection is closed
+      return nc;
+    } catch (err) {
+      if (err instanceof InvalidArgumentError) throw new TypeError(`natsOptions: ${err.message}`);
+      config.log.warn(`cannot connect to NATS, waiting: ${describe(err)}`);
+      await sleep(1000);
+    }
+  }
+  return undefined;
+}
+
+/** Sends the last ack, unless the server is away. */
+export async function closeBroker(nc: NatsConnection): Promise<void> {
+  await Promise.race([nc.flush().catch(() => {}), sleep(2000, undefined, { ref: false })]);
+  await nc.close();
+}
+
+/** The client ignores the scheme and the login of a URL, so they become options. */
+function optionsOf(urls: string): NodeConnectionOptions {
+  const servers: string[] = [];
+  // By default the client needs six minutes to notice a silent server, and stops reconnecting after ten attempts.
+  const options: NodeConnectionOptions = { servers, pingInterval: 3000, timeout: 2000, maxReconnectAttempts: -1 };
+  for (const text of urls.split(",")) {
+    const url = URL.parse(text.includes("://") ? text : `nats://${text.trim()}`);
+    if (!url?.host || !["nats:", "tls:"].includes(url.protocol)) {
+      throw new TypeError("natsUrl: want nats://HOST:PORT, or several with commas; percent-encode a password");
+    }
+    servers.push(url.host);
+    if (url.protocol === "tls:") options.tls = {};
+    if (url.password) {
+      options.user = decodeURIComponent(url.username);
+      options.pass = decodeURIComponent(url.password);
+    } else if (url.username) {
+      options.token = decodeURIComponent(url.username);
+    }
+  }
+  return options;
+}
+
+/** The client forgets each server that was down at its first connection, which may later be the only one. */
+function restoreServers(nc: NatsConnection, servers: string[]): void {
+  const known = nc.getServers().map((server) => server.src);
+  const forgotten = servers.filter((server) => !known.includes(server));
+  if (forgotten.length > 0) nc.setServers([...known, ...forgotten]);
+}
+
+/** A refused ack or fetch shows nowhere else. */
+async function logErrors(nc: NatsConnection, config: Config): Promise<void> {
+  for await (const status of nc.status()) {
+    if (status.type === "error") config.log.warn(`NATS: ${describe(status.error)}`);
+  }
+}

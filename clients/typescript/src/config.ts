@@ -1,0 +1,95 @@
+// The argument of serve, and its checks. No error quotes a URL, which can have a password.
+
+import { types } from "node:util";
+import type { NodeConnectionOptions } from "@nats-io/transport-node";
+import type { Handler } from "./message.js";
+import { isPattern, overlap } from "./subjects.js";
+
+/** What serve runs. Durations are in milliseconds. */
+export interface Service {
+  /** Of the JetStream consumer, and of the service's records. Under a new name, events take effect again. */
+  name: string;
+  /** Of the database that has the effects, with one host or several. Several URLs have spaces between them. */
+  databaseUrl: string;
+  /** One server, or several with commas. */
+  natsUrl: string;
+  /** By subject, with wildcards if need be. The subjects must not overlap. */
+  handlers: Record<string, Handler>;
+  /** The stream that has the events; by default OUTBOX. */
+  stream?: string;
+  /** The delivery from which a failure makes a dead letter; by default 600. It may be Infinity. */
+  attempts?: number;
+  /** The time after which a handler has failed; by default 30 000. */
+  timeout?: number;
+  /** A fixed time. Earlier events have no effect. */
+  startTime?: Date;
+  /** The age at which the ids of handled events are deleted; by default never. */
+  pruneOlderThan?: number;
+  /** Further options of the NATS client, such as user, pass and tls. */
+  natsOptions?: NodeConnectionOptions;
+  /** Once it is aborted, serve finishes the event in flight and returns. */
+  signal?: AbortSignal;
+  /** By default the console. */
+  log?: Record<"info" | "warn" | "error", (text: string) => unknown>;
+}
+
+export type Config = Service & Required<Pick<Service, "stream" | "attempts" | "timeout" | "signal" | "log">>;
+
+export const DAY = 86_400_000;
+
+const NAME = "a name without spaces and without . * > / \\";
+const isName = (value: unknown): boolean => typeof value === "string" && /^[^\s\0.*>/\\]{1,255}$/.test(value);
+const isText = (value: unknown): boolean => typeof value === "string" && value.trim() !== "";
+const isWithin = (value: unknown, least: number, most: number): boolean =>
+  typeof value === "number" && value >= least && value <= most;
+
+/** Adds the defaults. It checks the types, too, because JavaScript and process.env get past the compiler. */
+export function configOf(service: Service): Config {
+  const { signal } = new AbortController();
+  const c = { stream: "OUTBOX", attempts: 600, timeout: 30_000, signal, log: console, ...defined(service) };
+  const rules: Record<keyof Service, [holds: boolean, want: string]> = {
+    name: [isName(c.name), NAME],
+    stream: [isName(c.stream), NAME],
+    databaseUrl: [isText(c.databaseUrl), "a URL"],
+    natsUrl: [isText(c.natsUrl), "a URL"],
+    handlers: [Object.keys(c.handlers ?? {}).length > 0, "an object with a handler for at least one subject"],
+    attempts: [isWithin(c.attempts, 1, Infinity), "a number from 1, or Infinity"],
+    timeout: [isWithin(c.timeout, 100, DAY), "milliseconds, from 100 up to a day"],
+    startTime: [c.startTime === undefined || Number.isFinite(c.startTime?.getTime?.()), "a valid Date"],
+    pruneOlderThan: [
+      c.pruneOlderThan === undefined || isWithin(c.pruneOlderThan, 60_000, Number.MAX_SAFE_INTEGER),
+      "milliseconds that exceed the stream's max_age",
+    ],
+    natsOptions: [typeof (c.natsOptions ?? {}) === "object", "an object"],
+    signal: [c.signal instanceof AbortSignal, "an AbortSignal"],
+    log: [[c.log?.info, c.log?.warn, c.log?.error].every(Boolean), "an object with info, warn and error"],
+  };
+  const unknown = Object.keys(c).find((option) => !(option in rules));
+  if (unknown) throw new TypeError(`${unknown} is no option: want one of ${Object.keys(rules).join(", ")}`);
+  for (const [option, [holds, want]] of Object.entries(rules)) {
+    if (!holds) throw new TypeError(`${option}: want ${want}`);
+  }
+  checkHandlers(c.handlers);
+  return c;
+}
+
+/** Leaves out the undefined properties, so that they override no default. */
+export function defined<T extends object>(options: T): T {
+  return Object.fromEntries(Object.entries(options ?? {}).filter(([, value]) => value !== undefined)) as T;
+}
+
+function checkHandlers(handlers: Record<string, Handler>): void {
+  for (const [subject, handler] of Object.entries(handlers)) {
+    const quoted = JSON.stringify(subject);
+    if (!isPattern(subject)) throw new TypeError(`handlers: ${quoted} is no NATS subject`);
+    if (subject.includes("{partition")) {
+      throw new TypeError(`handlers: only Go fills in the partition of ${quoted}: write * in its place`);
+    }
+    if (typeof handler !== "function" || types.isGeneratorFunction(handler)) {
+      throw new TypeError(`handlers: that of ${quoted} must be an async function of (tx, message)`);
+    }
+    const other = Object.keys(handlers).find((other) => other !== subject && overlap(subject, other));
+    if (other)
+      throw new TypeError(`handlers: ${quoted} and "${other}" overlap, but an event can have only one handler`);
+  }
+}

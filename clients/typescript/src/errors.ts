@@ -1,0 +1,27 @@
+// The kinds of error. Any other error is an outage, after which serve tries again.
+
+import { inspect } from "node:util";
+
+/** A handler throws this if another attempt would not help. The event becomes a dead letter at once. */
+export class PermanentError extends Error {
+  override name = "PermanentError";
+}
+
+/** The tables or the JetStream consumer could lose or double an effect, so serve does not use them. */
+export class SetupError extends Error {
+  override name = "SetupError";
+}
+
+/** The event or its handler is to blame, and not a server. Its cause is what the handler has thrown, if anything. */
+export class AttemptError extends Error {
+  get permanent(): boolean {
+    return this.cause instanceof PermanentError;
+  }
+}
+
+/** Puts anything that can be thrown into words. An ORM has PostgreSQL's error as the cause of its own. */
+export function describe(err: unknown): string {
+  if (!(err instanceof Error)) return inspect(err);
+  const causes: unknown[] = err instanceof AggregateError ? err.errors : [err.cause];
+  return [err, ...causes.filter((cause) => cause instanceof Error)].join(": ");
+}

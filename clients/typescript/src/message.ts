@@ -1,0 +1,56 @@
+// What a handler gets.
+
+import type pg from "pg";
+import { PermanentError } from "./errors.js";
+
+/** A delivered event. */
+export interface Message {
+  /** The header Nats-Msg-Id, which is the same in each delivery. */
+  readonly id: string;
+  readonly subject: string;
+  /** The entity that the event is about, if the producer has named one. */
+  readonly aggregateId: string | undefined;
+  readonly headers: Readonly<Record<string, string>>;
+  readonly data: Uint8Array;
+  /** Parses the payload, or throws PermanentError if it is no JSON. It does not check the type. */
+  json<T = unknown>(): T;
+}
+
+/** The transaction of one attempt. It runs its statements in turn, and none once the handler has ended. */
+export interface Transaction {
+  query<Row extends pg.QueryResultRow = pg.QueryResultRow>(
+    statement: string | pg.QueryConfig,
+    values?: unknown[],
+  ): Promise<pg.QueryResult<Row>>;
+}
+
+/** Gives an event its effect. It neither commits nor rolls back. */
+export type Handler = (tx: Transaction, message: Message) => Promise<unknown>;
+
+/** An event as inbox_dead keeps it. */
+export interface Event {
+  id: string;
+  subject: string;
+  headers: Record<string, string[]>;
+  payload: Uint8Array;
+}
+
+/** Copies an event, so that nothing that the handler changes reaches its dead letter. */
+export function messageOf(event: Event): Message {
+  const headers = Object.fromEntries(Object.entries(event.headers).map(([name, values]) => [name, values[0]]));
+  const data = Buffer.from(event.payload);
+  return {
+    id: event.id,
+    subject: event.subject,
+    aggregateId: headers["Relay-Aggregate-Id"],
+    headers,
+    data,
+    json() {
+      try {
+        return JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(data));
+      } catch (cause) {
+        throw new PermanentError("the payload is no JSON", { cause });
+      }
+    },
+  };
+}
