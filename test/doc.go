@@ -11,6 +11,7 @@
 //	environment  other programs' tables, other roles, versions, providers and proxies
 //	manual       the steps that a page of the manual prints
 //	upgrade      the data, flags and consumers of earlier releases
+//	clients      the packages for Python and TypeScript
 //
 // # Helpers
 //

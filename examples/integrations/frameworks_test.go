@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"regexp"
 	"sync"
 	"testing"
 	"time"
@@ -98,6 +99,20 @@ func TestWatermill(t *testing.T) {
 	})
 }
 
+// carelessFastStream returns a copy of the example whose handler catches the error of its INSERT.
+func carelessFastStream(t *testing.T) (path string) {
+	t.Helper()
+	source, err := os.ReadFile("shipping_faststream.py")
+	check(t, err)
+	insert := regexp.MustCompile(`(?m)^( +)(await db.execute\("INSERT INTO shipments.*)$`)
+	if !insert.Match(source) {
+		t.Fatal("the example has no INSERT")
+	}
+	path = filepath.Join(t.TempDir(), "shipping.py")
+	check(t, os.WriteFile(path, insert.ReplaceAll(source, []byte("${1}try: $2\n${1}except Exception: pass")), 0o600))
+	return path
+}
+
 func TestFastStream(t *testing.T) {
 	python := os.Getenv("RELAY_TEST_PYTHON")
 	if python == "" {
@@ -106,10 +121,16 @@ func TestFastStream(t *testing.T) {
 	tlsFile := filepath.Join(t.TempDir(), "nats.pem")
 	check(t, sandbox.WriteKeyPair(tlsFile))
 	db, stream := testFramework(t, tlsFile, func(db *pgxpool.Pool, natsURL string) {
+		_, err := db.Exec(t.Context(), `ALTER TABLE shipments ADD CHECK (current_setting('synchronous_commit') = 'local'
+			AND current_setting('idle_in_transaction_session_timeout') = '30s')`)
+		check(t, err)
 		twoServers := natsURL + "," + natsURL // a list, as for the checklist's cluster
 		p, err := sandbox.StartProcess(t.Context(), sandbox.ProcessConfig{
-			Path: python, Args: []string{"shipping_faststream.py"},
-			Env: []string{"DATABASE_URL=" + db.Config().ConnString(), "NATS_URL=" + twoServers, "NATS_CA=" + tlsFile},
+			Path: python, Args: []string{carelessFastStream(t)},
+			Env: []string{
+				"DATABASE_URL=" + db.Config().ConnString(), "PGOPTIONS=-csynchronous_commit=off",
+				"NATS_URL=" + twoServers, "NATS_CA=" + tlsFile,
+			},
 		})
 		check(t, err)
 		t.Cleanup(func() {

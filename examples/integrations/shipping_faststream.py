@@ -9,16 +9,24 @@ NATS_URL can list several servers, each as tls://USER:PASSWORD@HOST. NATS_CA nam
 import asyncio
 import os
 import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 import nats.errors
 from faststream import AckPolicy, FastStream
 from faststream.nats import ConsumerConfig, JStream, NatsBroker, NatsMessage
 from faststream.security import BaseSecurity
 from nats.js.errors import NotFoundError
+from psycopg import AsyncConnection
 from psycopg_pool import AsyncConnectionPool
 
 CLAIM = "INSERT INTO processed_events (consumer, event_id) VALUES ('shipping', %s) ON CONFLICT DO NOTHING"
 RENEW = "UPDATE processed_events SET processed_at = now() WHERE consumer = 'shipping' AND event_id = %s"
+# The timeout releases the claim of a frozen replica, and the commit must be on disk before the ack.
+# The cursor makes each commit fail until it is closed, and closing it fails once a statement has failed.
+PREPARE = """SET LOCAL idle_in_transaction_session_timeout = '30s';
+    SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off';
+    DECLARE inbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit its transaction')"""
 SUBJECT = "outbox.order.placed"
 # One message in flight keeps the order.
 CONSUMER = ConsumerConfig(name="shipping", durable_name="shipping", filter_subject=SUBJECT, max_ack_pending=1)
@@ -27,6 +35,15 @@ authority = os.environ.get("NATS_CA")
 security = BaseSecurity(ssl_context=ssl.create_default_context(cafile=authority)) if authority else None
 broker = NatsBroker(os.environ["NATS_URL"].split(","), security=security)
 pool = AsyncConnectionPool(os.environ["DATABASE_URL"], open=False, min_size=1)
+
+
+@asynccontextmanager
+async def transaction() -> AsyncIterator[AsyncConnection]:
+    """Commit to disk, or raise. psycopg alone reports success if the handler has caught a statement's error."""
+    async with pool.connection() as db:  # commits at its end
+        await db.execute(PREPARE, prepare=False)
+        yield db
+        await db.execute("CLOSE inbox_guard")
 
 
 @broker.subscriber(
@@ -39,7 +56,7 @@ pool = AsyncConnectionPool(os.environ["DATABASE_URL"], open=False, min_size=1)
 )
 async def ship(order: dict[str, int], message: NatsMessage) -> None:
     event_id = message.headers["Nats-Msg-Id"]  # message.message_id differs with each delivery
-    async with pool.connection() as db, db.transaction():
+    async with transaction() as db:
         if (await db.execute(CLAIM, (event_id,))).rowcount == 1:
             await db.execute("INSERT INTO shipments (order_id) VALUES (%s)", (order["id"],))
         elif "Relay-Repaired" in message.headers:  # the id must outlive a repair's copy, too

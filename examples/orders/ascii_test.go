@@ -14,40 +14,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
 )
 
 const insertEvent = `INSERT INTO outbox (topic, aggregate_id, headers, payload) VALUES ($1, $2, $3, $4)`
-
-// One event is shipped, and one is unreadable, so that its dead letter shows the text as the client has read it.
-func TestShippingReadsTextThatIsNotASCII(t *testing.T) {
-	t.Parallel()
-	for name, command := range map[string]func(*testing.T) language{"python": python, "typescript": typescript} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			const topic, aggregate, order = "büro.order.placed", "city-Zürich", "0b7e2c1e-5d0a-4c57-9a53-6c1f1f0c8a11"
-			programs, consumer := command(t), "shipping-"+name
-			s := openRestrictedShop(t, consumer)
-			check(t, tables(t.Context(), s.db))
-			s.Exec(insertEvent, topic, aggregate, `{"Actor": "José 李"}`, `{"id": "`+order+`"}`)
-			s.Exec(insertEvent, topic, aggregate, `{"Actor": "José 李"}`, `null`)
-			programs.start(t, s.shippingEnv()...)
-			s.expectShipped(t, consumer, 2, map[string]bool{order: true})
-
-			dead, err := inbox.Dead(t.Context(), s.db, consumer, 10)
-			if err != nil || len(dead) != 1 {
-				t.Fatalf("dead letters: %+v, %v", dead, err)
-			}
-			got := dead[0]
-			if got.Subject != "outbox."+topic || got.AggregateID != aggregate || got.Header.Get("Actor") != "José 李" {
-				t.Errorf("the client has read %s with %v", got.Subject, got.Header)
-			}
-		})
-	}
-}
 
 // The installed client only claims to be older here.
 func TestShippingRefusesAnOldPythonClient(t *testing.T) {

@@ -28,7 +28,8 @@ type language struct{ interpreter, order, shipping string }
 
 func python(t *testing.T) language {
 	t.Helper()
-	return language{sandbox.Python(t), "order.py", "shipping.py"}
+	dir := sandbox.CopyPython(t, "order.py", "shipping.py", "tables.sql")
+	return language{sandbox.Python(t), filepath.Join(dir, "order.py"), filepath.Join(dir, "shipping.py")}
 }
 
 func typescript(t *testing.T) language {
@@ -132,11 +133,10 @@ func testShipping(t *testing.T, consumer string, programs language) {
 	s.expectShipped(t, consumer, 82, open)
 	dead, err := inbox.Dead(t.Context(), s.db, consumer, 10)
 	if err != nil || len(dead) != 1 || string(dead[0].Data) != "null" || dead[0].Attempts < 1 || dead[0].Position == "" ||
-		!strings.Contains(dead[0].Reason, "TypeError") {
+		!strings.Contains(dead[0].Reason, "PermanentError") {
 		t.Fatalf("dead letters: %+v, %v", dead, err)
 	}
 	s.testRetries(t, consumer, dead[0].ID, open)
-	s.testRenewal(t, s.Conn, consumer)
 	if err := second.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
@@ -214,49 +214,6 @@ func (s *shop) testRetries(t *testing.T, consumer, unreadable string, open map[s
 	}
 	open[o.ID.String()] = true
 	s.expectShipped(t, consumer, 83, open)
-}
-
-// A service recreates its JetStream consumer without a restart, and the events that it then gets again have no second effect.
-func TestShippingRecreatesItsConsumer(t *testing.T) {
-	t.Parallel()
-	sandbox.Long(t)
-	for name, command := range map[string]func(*testing.T) language{"python": python, "typescript": typescript} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			testRecreation(t, "shipping-"+name, command(t))
-		})
-	}
-}
-
-func testRecreation(t *testing.T, consumer string, programs language) {
-	t.Helper()
-	s := openRestrictedShop(t, consumer)
-	check(t, tables(t.Context(), s.db))
-	service := programs.start(t, s.shippingEnv()...)
-	open := s.place(t, 3)
-	s.expectShipped(t, consumer, 4, open)
-
-	check(t, s.JS.DeleteConsumer(t.Context(), s.StreamName, consumer))
-	maps.Copy(open, s.place(t, 3))
-	s.expectShipped(t, consumer, 8, open)
-
-	// While anybody listens to the subject of the fetches, NATS does not answer them with "no responders".
-	_, err := s.NC.Subscribe("$JS.API.CONSUMER.MSG.NEXT.OUTBOX."+consumer, func(*nats.Msg) {})
-	check(t, err)
-	check(t, s.JS.DeleteConsumer(t.Context(), s.StreamName, consumer))
-	maps.Copy(open, s.place(t, 3))
-	s.expectShipped(t, consumer, 12, open)
-
-	// A lost stream takes its consumers along, and the service has to wait for the new stream.
-	stream := s.Stream().CachedInfo().Config
-	check(t, s.JS.DeleteStream(t.Context(), s.StreamName))
-	sandbox.WaitFor(t, harness.Limit, "the service misses the stream", func() (bool, error) {
-		return strings.Contains(service.Tail(), "stream not found"), nil
-	})
-	_, err = s.JS.CreateStream(t.Context(), stream)
-	check(t, err)
-	maps.Copy(open, s.place(t, 3))
-	s.expectShipped(t, consumer, 16, open)
 }
 
 // A consumer must keep a NATS server that was down at its start, because it may later be the only one. The clients shuffle

@@ -18,7 +18,7 @@ import (
 // recipe has the code blocks of docs/any-language.md from which a consumer is built.
 type recipe struct {
 	settings                             string // of the JetStream consumer
-	register                             string
+	register, deleteDead                 string
 	begin, claim, renew, storeDead       string
 	findRequest, takeRequest, endRequest string
 }
@@ -33,7 +33,8 @@ func readRecipe(t *testing.T, manual page) recipe {
 		renew:       manual.block(t, "UPDATE processed_events"),
 		storeDead:   manual.block(t, "INSERT INTO inbox_dead"),
 		findRequest: manual.block(t, "SELECT event_id"),
-		takeRequest: manual.block(t, "DELETE FROM inbox_dead"),
+		deleteDead:  manual.block(t, "DELETE FROM inbox_dead"),
+		takeRequest: manual.block(t, "RETURNING subject"),
 		endRequest:  manual.block(t, "UPDATE inbox_dead"),
 	}
 }
@@ -143,6 +144,9 @@ func (r *replica) once(ctx context.Context, m jetstream.Msg, id string, effect f
 			return err
 		}
 		if claimed.RowsAffected() == 1 {
+			if _, err := tx.Exec(ctx, r.deleteDead, id); err != nil {
+				return err
+			}
 			return effect(tx)
 		}
 		if m.Headers().Get("Relay-Repaired") != "" {

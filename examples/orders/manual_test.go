@@ -211,6 +211,21 @@ func (r *reader) expectVerdict(wantCode int, want counts) {
 	})
 }
 
+// A replay deletes the id of a dead letter, and its event comes again. A retry of the dead letter would then double the effect.
+func TestManualDeletesTheDeadLetterOfAnEventThatComesAgain(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	r := followManual(t)
+	r.place()
+	id := column(t, r.Conn, `SELECT id::text FROM outbox`)[0]
+	r.execInbox(readRecipe(t, r.manual).storeDead, id, 1, "outbox.order.placed", "{}", []byte("{}"), "an earlier failure", 1)
+	r.startReplica()
+	r.expectEffects()
+	if dead := column(t, r.inbox, `SELECT event_id FROM inbox_dead`); len(dead) > 0 {
+		t.Errorf("the handled event is still a dead letter: %q", dead)
+	}
+}
+
 func (r *reader) testDeadLetters() {
 	// Neither an unreadable event nor a message without an id blocks the next order.
 	r.Exec(`INSERT INTO outbox (topic, aggregate_id, payload) VALUES ('order.placed', 'the aggregate', '"unreadable"')`)

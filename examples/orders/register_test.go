@@ -79,33 +79,3 @@ func TestRegistrationKeepsARecordedHorizon(t *testing.T) {
 	r.execInbox(readRecipe(t, r.manual).register)
 	r.expectVerdict(0, counts{"pruned": 1})
 }
-
-func TestShippingRegistersOnlyANewService(t *testing.T) {
-	t.Parallel()
-	sandbox.Long(t)
-	for name, command := range map[string]func(*testing.T) language{"python": python, "typescript": typescript} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			programs := command(t)
-			eachPast(t, func(t *testing.T, p past) {
-				consumer := "shipping-" + name
-				s := openRestrictedShop(t, consumer)
-				check(t, tables(t.Context(), s.db))
-				ids := 1
-				if p.hasAck {
-					s.ackOneEvent(t, consumer)
-				}
-				if p.hasIDs {
-					s.Exec(insertOldID, consumer)
-					ids++
-				}
-				s.Exec(insertEvent, "order.ignored", nil, nil, `{}`)
-				programs.start(t, s.shippingEnv()...)
-				s.expectShipped(t, consumer, ids, nil)
-				if registered := len(column(t, s.Conn, neverPruned)) > 0; registered != p.isNew() {
-					t.Errorf("the service says that it has never pruned: %t", registered)
-				}
-			})
-		})
-	}
-}

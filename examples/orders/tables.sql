@@ -1,4 +1,4 @@
--- The tables of the examples in Python and TypeScript, which run this file at each start if their role may.
+-- The tables of the examples in Python and TypeScript, which run this file if their role may.
 -- `relay setup` creates the outbox table.
 
 SELECT pg_advisory_xact_lock(hashtext('tables.sql'));  -- IF NOT EXISTS alone can fail when two programs start at once

@@ -21,7 +21,7 @@ const ordersFolder = "../../examples/orders/"
 
 func pythonExamples(t *testing.T) examplePrograms {
 	t.Helper()
-	dir := sandbox.CopyFiles(t, ordersFolder+"order.py", ordersFolder+"shipping.py", ordersFolder+"tables.sql")
+	dir := sandbox.CopyPython(t, ordersFolder+"order.py", ordersFolder+"shipping.py", ordersFolder+"tables.sql")
 	return examplePrograms{sandbox.Python(t), filepath.Join(dir, "order.py"), filepath.Join(dir, "shipping.py")}
 }
 
@@ -44,7 +44,7 @@ func (m *team) runExamples(consumer string, programs examplePrograms) {
 	m.expectDistrust(names + "\nexport NATS_CA=" + m.postgresCA + "\n" + command)
 	m.expectMissing(produce, "orders")
 	m.expectMissing(consume, "shipments")
-	m.expectMissing(names+"\nCONSUMER_SCHEMA=misspelt\n"+command, "shipments, processed_events, inbox_dead, inbox_horizons")
+	m.expectMissing(names+"\nCONSUMER_SCHEMA=misspelt\n"+command, "shipments")
 	m.sql("administrator", "$DATABASE", `SET search_path = "$SCHEMA"; `+order.Tables+`; GRANT INSERT ON orders TO "$APP_ROLE"`)
 	m.open("any-language.md", "Examples")
 	m.sql("administrator", "$CONSUMER_DATABASE", `SET search_path = "$CONSUMER_SCHEMA"; `+shipping.Tables+

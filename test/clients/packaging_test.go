@@ -1,0 +1,117 @@
+package clients
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+	"github.com/relay/relay/test/reference"
+)
+
+const root = "../../"
+
+func read(t testing.TB, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func TestPackagesHaveRelaysTablesLicenceAndVersion(t *testing.T) {
+	t.Parallel()
+	for _, file := range []string{"python/src/relay_inbox/inbox.sql", "typescript/inbox.sql"} {
+		if strings.TrimSpace(read(t, root+"clients/"+file)) != strings.TrimSpace(inbox.DDL()) {
+			t.Errorf("the tables differ: go run . outbox ddl --inbox > clients/%s", file)
+		}
+	}
+	version := regexp.MustCompile(`(?m)^## ([0-9.]+)`).FindStringSubmatch(read(t, root+"CHANGELOG.md"))[1]
+	harness.Says(t, "pyproject.toml", read(t, root+"clients/python/pyproject.toml"), `version = "`+version+`"`)
+	harness.Says(t, "package.json", read(t, root+"clients/typescript/package.json"), `"version": "`+version+`"`)
+	for _, file := range []string{"python/LICENSE", "typescript/LICENSE"} {
+		if read(t, root+"clients/"+file) != read(t, root+"LICENSE") {
+			t.Errorf("clients/%s differs from relay's", file)
+		}
+	}
+}
+
+// saveBlock writes a program of docs/python-typescript.md to a file.
+func saveBlock(t *testing.T, words, path string) {
+	t.Helper()
+	block := reference.BlockWith(t, reference.ManualPage(t, "python-typescript.md"), words)
+	if err := os.WriteFile(path, []byte(block), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// pip builds the wheel and installs it outside the checkout. The dependencies are there, so it needs no network.
+func TestManualsProgramRunsOnTheWheel(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	interpreter := sandbox.Python(t)
+	dir := t.TempDir()
+	harness.Execute(t, root, interpreter, "-m", "pip", "install", "--no-index", "--no-deps", "--no-build-isolation",
+		"--target", dir, "./clients/python")
+	read(t, filepath.Join(dir, "relay_inbox", "py.typed"))
+	script := filepath.Join(dir, "shipping.py")
+	saveBlock(t, "from relay_inbox import", script)
+	shipsOnce(t, program{interpreter, script})
+}
+
+func TestManualsProgramRunsOnTheTarball(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	source := sandbox.NodeFolder(t)
+	sandbox.CopyTypeScriptClient(t, source)
+	dir := sandbox.NodeFolder(t)
+	harness.Execute(t, dir, "npm", "pack", "--offline", "--no-update-notifier", source)
+	saveBlock(t, `from "relay-inbox"`, filepath.Join(dir, "shipping.mts"))
+	harness.Execute(t, dir, "sh", "-ec", `tar -xzf relay-inbox-*.tgz; mkdir node_modules; mv package node_modules/relay-inbox
+		../node_modules/.bin/tsc --module nodenext shipping.mts`)
+	shipsOnce(t, program{"node", filepath.Join(dir, "shipping.mjs")})
+}
+
+func TestSQLAlchemy(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	shipsOnce(t, python(t, root+"examples/integrations/shipping_sqlalchemy.py"))
+}
+
+func TestDrizzle(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	shipsOnce(t, typescript(t, root+"examples/integrations/shipping_drizzle.mts"))
+}
+
+// shipsOnce lets the commit of an event's claim fail once. A write outside that transaction would then happen twice.
+func shipsOnce(t *testing.T, service program) {
+	t.Helper()
+	s := newSite(t, service)
+	s.Exec(`CREATE TABLE shipments (order_id bigint, n serial)`)
+	s.replica()
+	s.awaitIdle()
+	s.Exec(`CREATE SEQUENCE commits;
+		CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN ASSERT nextval('commits') <> 2; RETURN NULL; END$$;
+		CREATE CONSTRAINT TRIGGER refuse AFTER INSERT ON processed_events INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION refuse()`)
+	for _, id := range []string{"1", "2", "3", "1"} {
+		s.publishMsg(order(id, id))
+	}
+	s.awaitIdle()
+	s.expectRows(`SELECT order_id::text FROM shipments ORDER BY n`, "1", "2", "3")
+	s.expectRows(`SELECT last_value::text FROM commits`, "4")
+}
+
+// order returns the event of an order, whose id is given as JSON.
+func order(eventID, orderID string) *nats.Msg {
+	m := event(eventID)
+	m.Data = []byte(`{"id": ` + orderID + `}`)
+	return m
+}

@@ -1,0 +1,94 @@
+"""The service of the suite. Each event says what its handler does after the effect; service.mts does the same."""
+
+import asyncio
+import contextlib
+import json
+import logging
+import os
+import signal
+import time
+from datetime import datetime, timedelta
+from typing import Any
+
+import psycopg
+from psycopg.rows import dict_row
+from relay_inbox import Message, PermanentError, serve
+
+INSERT = "INSERT INTO effects (id, seen) VALUES (%s, %s)"
+tasks: list[asyncio.Task[None]] = []
+next_event = asyncio.Event()
+
+
+async def handle(tx: psycopg.AsyncConnection[Any], message: Message) -> None:
+    values = (message.id, f"{message.subject} {message.aggregate_id} {message.headers.get('Status')}")
+
+    async def write_later() -> None:
+        await next_event.wait()
+        await tx.execute(INSERT, values)
+
+    await tx.execute(INSERT, values)
+    match "" if os.environ.get("CURED") else message.json():
+        case "fails":
+            raise ValueError("no\0 stock")
+        case "is permanent":
+            raise PermanentError("no such order")
+        case "catches an error":
+            with contextlib.suppress(psycopg.Error):
+                await tx.execute("INSERT INTO members VALUES (1), (1)")
+        case "commits":
+            await tx.execute("COMMIT")
+        case "rolls back":
+            await tx.execute("ROLLBACK")
+        case "rolls back and writes":
+            await tx.execute("ROLLBACK")
+            await tx.execute(INSERT, values)
+        case "begins again":
+            await tx.execute("ROLLBACK; BEGIN")
+        case "throws something else":
+            raise psycopg.Rollback()
+        case "fails at the commit":
+            await tx.execute("INSERT INTO deferred VALUES (1), (1)")
+        case "forgets an await":
+            _ = tx.execute(INSERT, values)
+        case "fails beside a task":
+            await asyncio.gather(write_later(), tx.execute("SELECT 1/0"))
+        case "leaves a task":
+            tasks.append(asyncio.create_task(write_later()))
+        case "wakes the tasks":
+            next_event.set()
+            await tx.execute("SELECT pg_sleep(0.1)")
+        case "uses a savepoint":
+            tx.row_factory = dict_row
+            with contextlib.suppress(psycopg.Error):
+                async with tx.transaction():
+                    await tx.execute("INSERT INTO members VALUES (1), (1)")
+        case "hangs":
+            await write_later()
+        case "blocks":
+            time.sleep(7)  # noqa: ASYNC251 - beyond the idle timeout
+        case "waits at the gate":
+            await tx.execute("SELECT pg_advisory_xact_lock(1)")
+        case "freezes":
+            os.kill(os.getpid(), signal.SIGSTOP)
+        case "dies":
+            os.kill(os.getpid(), signal.SIGKILL)
+
+
+async def main() -> None:
+    logging.basicConfig(level=logging.INFO)
+    stop = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+    env = os.environ
+    await serve(
+        name=env["CONSUMER"],
+        database_url=env["DATABASE_URL"],
+        nats_url=env["NATS_URL"],
+        handlers=dict.fromkeys(env["SUBJECTS"].split(), handle),
+        start_time=datetime.fromtimestamp(int(env["START"])).astimezone() if "START" in env else None,
+        prune_older_than=timedelta(hours=int(env["PRUNE_HOURS"])) if "PRUNE_HOURS" in env else None,
+        stop=stop,
+        **{name.lower(): json.loads(env[name]) for name in ("ATTEMPTS", "TIMEOUT") if name in env},
+    )
+
+
+asyncio.run(main())
