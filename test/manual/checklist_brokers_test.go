@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -84,14 +85,34 @@ func (s *tlsSite) adaptNode(node, listen string, routes map[string]string) {
 	s.edit(file, "/etc/nats", s.dir)
 	s.edit(file, "/var/lib/nats", s.t.TempDir())
 	s.edit(file, "400GB", "1GB")
-	if _, err := server.ProcessConfigFile(filepath.Join(s.dir, file)); !strings.Contains(fmt.Sprint(err), "ADMIN_PASSWORD") {
-		s.t.Fatalf("%s must fail for want of the admin's password: %v", file, err)
-	}
-	s.edit(file, "$ADMIN_PASSWORD", `"secret"`)
-	s.edit(file, "$SYS_PASSWORD", `"secret"`)
+	s.expectEachPlaceholderToFail(s.readFile(file))
+	s.edit(file, "$ROUTE_PASSWORD", `"another"`)
 	s.edit(file, "ROUTE_PASSWORD", "another")
-	s.edit(file, "PASSWORD", "secret")
+	s.writeFile(file, passwordPlaceholder.ReplaceAllString(s.readFile(file), filledPassword))
 	s.edit(file, "tls {", "tls {timeout: 60") // on a busy machine, a handshake can outlast the default
+}
+
+// passwordPlaceholder matches a login's placeholder, also one in quotes, which a server would take for the password.
+var passwordPlaceholder = regexp.MustCompile(`password: ["$]\w*PASSWORD"?`)
+
+const filledPassword = `password: "secret"`
+
+// expectEachPlaceholderToFail fills in all passwords of a configuration but one, and demands that a server refuses it.
+func (s *tlsSite) expectEachPlaceholderToFail(config string) {
+	s.t.Helper()
+	placeholders := passwordPlaceholder.FindAllStringIndex(config, -1)
+	if logins := strings.Count(config, "password: "); len(placeholders) != logins {
+		s.t.Fatalf("%d of %d logins have a placeholder", len(placeholders), logins)
+	}
+	fill := func(part string) string { return passwordPlaceholder.ReplaceAllString(part, filledPassword) }
+	for _, at := range placeholders {
+		overlooked := config[at[0]:at[1]]
+		s.writeFile("overlooked.conf", fill(config[:at[0]])+overlooked+fill(config[at[1]:]))
+		_, err := server.ProcessConfigFile(filepath.Join(s.dir, "overlooked.conf"))
+		if !strings.Contains(fmt.Sprint(err), "_PASSWORD") {
+			s.t.Errorf("a server must refuse %s: %v", overlooked, err)
+		}
+	}
 }
 
 func (s *tlsSite) startBroker(node string) {
@@ -144,7 +165,7 @@ func (s *tlsSite) addNATSUsers(entries string) {
 	s.t.Helper()
 	for i, node := range siteNodes {
 		file := node + ".conf"
-		for entry := range strings.Lines(strings.ReplaceAll(entries, "PASSWORD", "secret")) {
+		for entry := range strings.Lines(passwordPlaceholder.ReplaceAllString(entries, filledPassword)) {
 			if !strings.Contains(s.readFile(file), entry) {
 				s.edit(file, "users: [\n", "users: [\n"+entry)
 			}
