@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -154,13 +155,13 @@ func (r *repair) sent(report *balance.Report) int {
 func (r *repair) agree(ctx context.Context, p balance.Plan) (bool, error) {
 	// RenumberSQL must run before the repair, since afterwards it would renumber delivered events. With --yes nobody
 	// has the time for that, so it is not shown.
-	if r.yes && !r.DryRun {
+	if r.goesAhead() {
 		p.RenumberSQL = ""
 	}
 	r.plan = p
 	style := human.StyleOf(r.stdout, r.reader.env)
 	if !r.c.json {
-		if err := r.print(balanceText(style, r.c, p.Report, false) + planText(style, r.c, p)); err != nil {
+		if err := r.print(balanceText(style, r.c, p.Report, false) + planText(style, r.c, p) + r.reissueText(p)); err != nil {
 			return false, err
 		}
 	}
@@ -263,14 +264,29 @@ func planText(style human.OutputStyle, c common, p balance.Plan) string {
 	if p.Send > 0 && p.Window > 0 {
 		line("wait for up to %s if messages were just removed: the stream refuses their ids for that long", human.Span(p.Window))
 	}
-	if p.AdvanceSQL != "" {
-		b.WriteString("  new rows can get the ids of rolled-back events, which would halt relay. First type this in psql:\n" + p.AdvanceSQL + "\n")
-	}
-	if p.RenumberSQL != "" {
-		b.WriteString("  and then this, which gives new ids to the rows that have got one of those; never run it after the repair:\n" + p.RenumberSQL + "\n")
-	}
 	return b.String()
 }
+
+// reissueText says what must precede the repair if the ids of rolled-back events can be, or have been, issued again. A
+// message whose id has a row does not count as rolled back, so the renumbering must be followed by a new comparison.
+func (r *repair) reissueText(p balance.Plan) string {
+	var text string
+	if p.AdvanceSQL != "" {
+		text = "  new rows can get the ids of rolled-back events, which would halt relay. First type this in psql:\n" + p.AdvanceSQL + "\n"
+	}
+	renumber := cmp.Or(p.RenumberSQL, p.Report.RenumberSQL)
+	if renumber == "" || r.goesAhead() {
+		return text
+	}
+	text += "  before the repair, and never after it, give new ids to the rows that have reused one. Type this in psql:\n" + renumber + "\n"
+	if r.DryRun {
+		return text
+	}
+	return text + "  then answer no, and run relay repair again, or rolled-back events can go unreported\n"
+}
+
+// goesAhead reports whether the plan is carried out without a question.
+func (r *repair) goesAhead() bool { return r.yes && !r.DryRun }
 
 // sendingSteps says how many events a repair will send, and in which order.
 func sendingSteps(p balance.Plan, streamName string) []string {

@@ -10,10 +10,17 @@ import (
 // largeScene has delivered old events whose rows take a block each, which makes the table too large to be simply read.
 func largeScene(t *testing.T, ddl ...string) *fixture.Scene {
 	t.Helper()
-	s := fixture.NewScene(t, harness.Config{DDL: append([]string{
+	return largeSceneOf(t, harness.Config{DDL: ddl})
+}
+
+// largeSceneOf is largeScene for a world of another kind. Its DDL follows the creation of the table.
+func largeSceneOf(t *testing.T, cfg harness.Config) *fixture.Scene {
+	t.Helper()
+	cfg.DDL = append([]string{
 		`CREATE TABLE outbox (id uuid, topic text, payload jsonb, created_at timestamptz, filler text DEFAULT repeat('x', 800))
 			WITH (fillfactor = 10, autovacuum_enabled = false)`,
-	}, ddl...)})
+	}, cfg.DDL...)
+	s := fixture.NewScene(t, cfg)
 	s.CreatedAt = "now() - interval '2 h'"
 	s.Deliver(largeRows, fixture.NoAudit)
 	s.Stop()
@@ -29,5 +36,5 @@ const hasBackdating = `EXISTS (SELECT FROM relay_state.slots WHERE section = 'ho
 
 const sweepWriters = 8
 
-// slowSliceRows: in a slice of fixture.SlowSweep
+// slowSliceRows is the number of rows in a slice of fixture.SlowSweep.
 const slowSliceRows = 1000

@@ -28,11 +28,14 @@ type rollbackScene struct {
 	pg *restorablePostgres
 }
 
+func withOtherProducer(c *jetstream.StreamConfig) {
+	c.Subjects = append(c.Subjects, "other_"+c.Name+".>")
+}
+
 func newRollbackScene(t *testing.T) rollbackScene {
 	t.Helper()
 	pg := startRestorablePostgres(t)
-	shared := func(c *jetstream.StreamConfig) { c.Subjects = append(c.Subjects, "other_"+c.Name+".>") }
-	s := rollbackScene{fixture.NewScene(t, harness.Config{Postgres: pg.Postgres, Stream: shared}), pg}
+	s := rollbackScene{fixture.NewScene(t, harness.Config{Postgres: pg.Postgres, Stream: withOtherProducer}), pg}
 	deliverAudited(s.Scene, 2)
 	s.Stop()
 	return s
@@ -265,4 +268,32 @@ func TestListOfARollbackWarnsOfReissuedIDs(t *testing.T) {
 	s.Relay = s.Start(fixture.AuditOften, "--on-poison=park")
 	s.Relay.WaitLog("code=events_rolled_back events=2")
 	harness.Says(t, "the log", s.Relay.Log(), "not exact: it can omit rolled-back events whose ids new rows have taken")
+}
+
+// New rows have taken all rolled-back ids. A repair on the plan's comparison would account for their messages, and no
+// rollback would ever be reported.
+func TestPlanSaysToRenumberAndRepairAgain(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := harness.OwnPostgres(t, map[string]string{"track_commit_timestamp": "on"})
+	s := numberedScene(t, pg, nil)
+	deliver := func(events int) {
+		writeNumbered(s, events)
+		s.Run(fixture.NoAudit)
+		s.Stop()
+	}
+	deliver(1)
+	fixture.ChangeFor(t, pg.Backup, s)
+	deliver(6)
+	fixture.ChangeFor(t, pg.Restore)
+	fixture.ChangeFor(t, pg.Promote, s)
+	writeNumbered(s, 10)
+
+	_, plan, _ := s.Do("repair") // nobody answers its question
+	harness.Says(t, "the plan", plan, "answer no, and run relay repair again")
+	for _, statement := range regexp.MustCompile(`(?m)^(SELECT setval|WITH ).*;$`).FindAllString(plan, -1) {
+		fixture.TypeInto(t, s.World, statement)
+	}
+	harness.Says(t, "the second repair", harness.Answer(s.World, "repair", "--yes"), "code=events_rolled_back events=6 ")
+	s.Expect(0, fixture.Reply{"stored": 11, "id_reused": 0}, "verify")
 }

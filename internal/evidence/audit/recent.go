@@ -59,7 +59,9 @@ func (t *turn) recent(ctx context.Context) error {
 	t.suspects = nil
 	if result.tally.Counts[verdict.Pending] == 0 {
 		t.position.Moments = nextMoments
-		t.settledFingerprint = t.now.fingerprint()
+		if !t.orphansInDoubt() { // they need a second pass, even if nothing changes
+			t.settledFingerprint = t.now.fingerprint()
+		}
 	}
 	if err := t.reportRecent(ctx, &result.tally, end.At, visibleBefore); err != nil {
 		return err
@@ -257,11 +259,15 @@ func (a *Auditor) accountRecent(
 // noteOrphans notes whether a pass has found orphans. The first time, a publisher may be about to write their receipts.
 // Orphans in two passes in a row call for a sweep from a snapshot.
 func (a *Auditor) noteOrphans(found bool) {
-	if found && a.lastPassOrphans {
+	if found && a.orphansInDoubt() {
+		a.stopSweep() // only the sweep from a snapshot reports a rollback, and a throttled scan could keep it waiting for hours
 		a.snapshotDue = true
 	}
 	a.lastPassOrphans = found
 }
+
+// orphansInDoubt reports whether one pass has found orphans, and the next must confirm them.
+func (a *Auditor) orphansInDoubt() bool { return a.lastPassOrphans && !a.snapshotDue }
 
 // Bounds of the search for messages that were deleted from the middle of the stream. The sweep finds the others.
 const (

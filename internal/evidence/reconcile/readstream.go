@@ -46,7 +46,7 @@ func (c *Comparison) ReadUnaccounted(ctx context.Context, r ledger.Range) (u Una
 		return !c.Unaccounted(ledger.Range{First: next, Last: sequence - 1}).Empty()
 	}
 	err = c.Reader().Scan(ctx, r.First, r.Last, func(m stream.Message) bool {
-		u.Orphans = m.Of(c.Slot.Slot) && !c.accounted.Has(m.Sequence)
+		u.Orphans = c.mayBeOwn(&m) && !c.accounted.Has(m.Sequence)
 		u.Holes = u.Holes || goneBefore(m.Sequence)
 		next = m.Sequence + 1
 		return !u.Orphans
@@ -56,6 +56,14 @@ func (c *Comparison) ReadUnaccounted(ctx context.Context, r ledger.Range) (u Una
 		return u, nil
 	}
 	return u, err
+}
+
+// mayBeOwn reports whether a message can be of this slot, and not of another cluster's slot of the same name, whose
+// messages would cause one sweep after the other. A template without a constant beginning has no prefix that could tell.
+func (c *Comparison) mayBeOwn(m *stream.Message) bool {
+	prefix := c.Subject.Prefix()
+	onPrefix := prefix != "" && strings.HasPrefix(m.Subject, prefix)
+	return c.ofLineage(m) || m.Of(c.Slot.Slot) && onPrefix
 }
 
 // readStream adds the wanted messages to the proofs, and finds the holes. Without a connection to NATS, or without the
