@@ -62,7 +62,10 @@ func healthySeries(last int) []string {
 		`inbox_sweep_idle_seconds{job="watcher", instance="a", stream="OUTBOX"}` + always(0),
 		`inbox_checked_timestamp_seconds{job="watcher", consumer="shipping", durable="shipping"}` + now,
 	}
-	for _, gauge := range []string{"lost_effects", "unknown_effects", "missing_consumers", "unchecked_messages", "forgotten_seconds"} {
+	for _, gauge := range []string{
+		"lost_effects", "unknown_effects", "missing_consumers", "unchecked_messages", "forgotten_seconds",
+		"filter_narrowed_timestamp_seconds",
+	} {
 		series = append(series, watched(gauge, "a", always(0)))
 	}
 	for _, relay := range []string{one, two} {

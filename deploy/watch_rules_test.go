@@ -13,6 +13,11 @@ func watched(gauge, pod, values string) string {
 	return fmt.Sprintf(`inbox_%s{job="watcher", instance=%q, stream="OUTBOX", consumer="shipping"} %s`, gauge, pod, values)
 }
 
+// narrowedAt returns a series whose values have the time of a minute in place of %d.
+func narrowedAt(values string, minute int) string {
+	return watched("filter_narrowed_timestamp_seconds", "a", fmt.Sprintf(values, atMinute(minute).Unix()))
+}
+
 // counted returns the two counts, which a watcher only shows together.
 func counted(pod, lost, unknown string) []string {
 	return []string{watched("lost_effects", pod, lost), watched("unknown_effects", pod, unknown)}
@@ -90,6 +95,9 @@ func watchAlertTests() []alertTest {
 		{"InboxWatcherBlind", "a failover of four minutes", []string{blindInbox + "0x19 1x7 0x100"}, 15, 0, 0},
 		{"InboxConsumerMissing", "until the service is retired", []string{watched("missing_consumers", "a", "0x19 1x39 stale")}, 14, 15, 30},
 		{"InboxConsumerMissing", "a replay", []string{watched("missing_consumers", "a", "0x19 1x7 0x100")}, 15, 0, 0},
+		{"InboxFilterNarrowed", "for an hour", []string{narrowedAt("0x19 %dx140", 10)}, 9, 10, 71},
+		{"InboxFilterNarrowed", "the watcher restarts and forgets", []string{narrowedAt("0x19 %dx2 0x140", 10)}, 9, 69, 71},
+		{"InboxFilterNarrowed", "an upgraded watcher finds an old one", []string{narrowedAt("_x20 %dx100", -60)}, 11, 0, 0},
 		{"InboxIDsForgotten", "until the messages expire", []string{watched("forgotten_seconds", "a", "0x19 1200-30x39 0x60")}, 14, 15, 30},
 		{"InboxIDsForgotten", "the clocks differ by four minutes", []string{watched("forgotten_seconds", "a", "0x19 240-30x7 0x100")}, 15, 0, 0},
 		{"InboxSweepStalled", "until it moves", []string{idle + "0x19 30+30x59 0x40"}, 24, 25, 40},

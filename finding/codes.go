@@ -177,6 +177,7 @@ const (
 const (
 	EffectsLost     Code = "effects_lost"     // a consumer has acked events of which its database has no record
 	ConsumerMissing Code = "consumer_missing" // a registered service lacks a JetStream consumer
+	FilterNarrowed  Code = "filter_narrowed"  // a subject has left the filter of a JetStream consumer
 	WatcherBlind    Code = "watcher_blind"    // the watcher cannot compare acks and records
 	SweepStalled    Code = "sweep_stalled"    // the watcher cannot compare the older messages
 	TableDiffers    Code = "table_differs"    // processed_events is an application's own table, and may not work like the inbox's

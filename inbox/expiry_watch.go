@@ -32,6 +32,7 @@ type expiryWatch struct {
 	maxAge  time.Duration // of the stream; 0: none, or not known
 	unsaved bool          // seen has changed since it was last added to the history in inbox_consumers
 	savedAt time.Time     // when that was; zero makes the next look save
+	skipped []string      // the subjects that had a handler and were not in the filter, at the last look
 
 	// undecided is the messages that have left the stream, and that another replica may have passed in time. It stays
 	// until the history has been read; nil: none.
@@ -145,6 +146,7 @@ func (w *expiryWatch) look(ctx context.Context) (first uint64, err error) {
 	}
 	w.identify(info)
 	w.unhandled.observe(info)
+	w.warnOfSkippedSubjects(info)
 	w.findExpired(stream, info)
 	if w.undecided != nil { // messages are gone, and the history must tell whether they were needed
 		w.decide(ctx, info)

@@ -57,7 +57,7 @@ func (h Handlers) router() func(context.Context, pgx.Tx, Message) error {
 	}
 	return func(ctx context.Context, tx pgx.Tx, m Message) error {
 		for _, r := range routes {
-			if covers(r.pattern, m.Subject) {
+			if wildcard.Covers(r.pattern, m.Subject) {
 				return r.handle(ctx, tx, m)
 			}
 		}

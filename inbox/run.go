@@ -50,6 +50,8 @@ type hidden struct{}
 type served struct {
 	headersOnly bool      // ConfigureConsumer has set that
 	historyEnd  time.Time // repaired events that were committed before it are discarded; zero: none
+
+	filters map[string][]string // the subjects that have a handler, by JetStream consumer
 }
 
 // source is a JetStream consumer, with its state at the start.

@@ -171,7 +171,9 @@ func (s Service) runOnStream(
 		return withRefusal(nc, err)
 	}
 
-	fromServe := &served{headersOnly: wanted[0].HeadersOnly, historyEnd: start.historyEnd(stream.CachedInfo())}
+	fromServe := &served{
+		headersOnly: wanted[0].HeadersOnly, historyEnd: start.historyEnd(stream.CachedInfo()), filters: filtersByName(wanted),
+	}
 	cfg = s.withHandler(cfg, log)
 	cfg.Stream = stream
 	if partitioned {

@@ -141,7 +141,7 @@ func ensureConsumer(
 		return nil, err
 	}
 	if found := differences(consumer.CachedInfo().Config, want); len(found) > 0 {
-		log.Warn("the JetStream consumer has other settings than this service, and keeps them: nats consumer edit changes them",
+		log.Warn("the JetStream consumer has other settings than this service, and keeps them: nats consumer edit changes them, and its --filter flags replace all subjects",
 			"differences", strings.Join(found, "; "))
 	}
 	return consumer, nil

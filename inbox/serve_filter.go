@@ -6,13 +6,15 @@ import (
 	"strings"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
 // With a start time and several subjects, JetStream can begin too late. If subject a has messages before that time and
 // subject b has none, it begins at the first message of b, past the messages of a in between. So Serve creates such a
 // consumer without its filter, and adds the filter before it asks for a message. Until then this key of the metadata
 // has the subjects, so that any replica can take the second step, also after the creator has died.
-const filterPendingKey = "relay.filter_pending"
+const filterPendingKey = inboxrow.FilterPendingKey
 
 // deferFilter returns the configuration with which to create a consumer. With several subjects and a start time after
 // the stream's first message, JetStream can begin too late and skip messages. So in that case the subjects move from

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/relay/relay/internal/text/wildcard"
 	"github.com/relay/relay/outbox"
 )
 
@@ -13,7 +14,7 @@ func union(filter, more []string) []string {
 	all := slices.Clone(filter)
 	for _, subject := range more {
 		if !anyCovers(all, subject) {
-			all = append(slices.DeleteFunc(all, func(other string) bool { return covers(subject, other) }), subject)
+			all = append(slices.DeleteFunc(all, func(other string) bool { return wildcard.Covers(subject, other) }), subject)
 		}
 	}
 	return all
@@ -27,25 +28,7 @@ func intersection(a, b []string) []string {
 }
 
 func anyCovers(filter []string, subject string) bool {
-	return slices.ContainsFunc(filter, func(wide string) bool { return covers(wide, subject) })
-}
-
-// covers reports whether wide matches every subject that narrow matches. It runs for each event, and does not allocate.
-func covers(wide, narrow string) bool {
-	for {
-		w, wideRest, wideGoesOn := strings.Cut(wide, ".")
-		n, narrowRest, narrowGoesOn := strings.Cut(narrow, ".")
-		switch {
-		case w == ">":
-			return true
-		case n == ">", w != "*" && w != n:
-			return false
-		case !wideGoesOn || !narrowGoesOn:
-			return wideGoesOn == narrowGoesOn
-		}
-		wide = wideRest
-		narrow = narrowRest
-	}
+	return slices.ContainsFunc(filter, func(wide string) bool { return wildcard.Covers(wide, subject) })
 }
 
 // filtersOf returns the filters that a service's subject stands for: one for each of its partitions, or else the

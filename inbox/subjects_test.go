@@ -55,8 +55,8 @@ func TestCoversAndOverlapsAgreeWithTheServer(t *testing.T) {
 					all, some = all && matches, some || matches
 				}
 			}
-			if covers(one, other) != all || wildcard.Overlap(one, other) != some {
-				t.Errorf("%s and %s: covers %t, overlaps %t", one, other, covers(one, other), wildcard.Overlap(one, other))
+			if wildcard.Covers(one, other) != all || wildcard.Overlap(one, other) != some {
+				t.Errorf("%s and %s: covers %t, overlaps %t", one, other, wildcard.Covers(one, other), wildcard.Overlap(one, other))
 			}
 		}
 	}

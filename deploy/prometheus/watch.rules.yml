@@ -67,6 +67,15 @@ groups:
           description: Start the service, which creates it again, but read the runbook first if its inbox_forgotten_seconds is above 0. If the service is retired, delete its rows from inbox_consumers.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-missing
 
+      - alert: InboxFilterNarrowed
+        # The range bridges a restart of the watcher, which forgets what only its own rounds have shown.
+        expr: time() - max by (cluster, namespace, job, stream, consumer) (max_over_time(inbox_filter_narrowed_timestamp_seconds[1h]) > 0) < 3600
+        labels: {severity: warning}
+        annotations:
+          summary: A subject has left the filter of service {{ $labels.consumer }} on stream {{ $labels.stream }}
+          description: Its events are skipped. This warning ends after an hour, but the skipping continues. Unless the change was deliberate, follow the runbook.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#filter-narrowed
+
       - alert: InboxIDsForgotten
         expr: max by (cluster, namespace, job, stream, consumer) (inbox_forgotten_seconds) > 0
         for: 5m

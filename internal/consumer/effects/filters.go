@@ -110,3 +110,21 @@ func (c *filterCursor) nextHasBegun(m *stream.Message, hasRecord bool) bool {
 	notSkipped := hasRecord || c.begun > 0 && matches(c.recorded[c.begun-1].Subjects, m)
 	return notSkipped || m.StoredAt.After(first.At)
 }
+
+// Filters is what is known of the filters of one JetStream consumer.
+type Filters struct {
+	Present  []string          // none: all subjects
+	Recorded []inboxrow.Filter // the oldest first; only package inbox records them
+}
+
+// Filters returns those of the balance's JetStream consumers by name, apart from one that still awaits its filter.
+func (b *Balance) Filters() map[string]Filters {
+	all := map[string]Filters{}
+	for _, d := range b.readers {
+		awaitsFilter := len(d.filters.present) == 0 && d.Metadata(inboxrow.FilterPendingKey) != ""
+		if !awaitsFilter {
+			all[d.Name] = Filters{Present: d.filters.present, Recorded: d.filters.recorded}
+		}
+	}
+	return all
+}

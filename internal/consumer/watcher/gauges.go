@@ -32,6 +32,7 @@ var (
 	uncheckedMessages = gauge{"inbox_unchecked_messages", "Sequences of the stream that wait for their comparison.", byService}
 	missingConsumers  = gauge{"inbox_missing_consumers", "JetStream consumers that the service lacks; 1 if it has none.", byService}
 	forgottenSeconds  = gauge{"inbox_forgotten_seconds", "How far pruning has passed the stream's first message.", byService}
+	narrowedTimestamp = gauge{"inbox_filter_narrowed_timestamp_seconds", "When a subject last left the filter; 0 if none is known to.", byService}
 	checkedTimestamp  = gauge{"inbox_checked_timestamp_seconds", "When the consumer's newest acks were last checked.", byDurable}
 
 	sweepIdle = gauge{"inbox_sweep_idle_seconds", "How long the sweep has made no progress; 0 without a sweep.", byStream}
@@ -85,6 +86,7 @@ func (out series) addService(s streamReport, service serviceReport) {
 	out.add(missingConsumers, float64(len(service.missingPartitions)), service.name, s.name)
 	out.add(uncheckedMessages, float64(service.Unchecked), service.name, s.name)
 	out.add(forgottenSeconds, s.forgotten[service.name].Seconds(), service.name, s.name)
+	out.add(narrowedTimestamp, float64(max(0, service.narrowed.At.Unix())), service.name, s.name)
 	if service.faulty() || service.Swept { // an earlier 0 would let a restart end the alert
 		out.add(lostEffects, float64(service.Lost), service.name, s.name)
 		out.add(unknownEffects, float64(service.Unknown), service.name, s.name)

@@ -13,6 +13,9 @@ import (
 // repeatAfter is how often the log repeats a state that lasts.
 const repeatAfter = 10 * time.Minute
 
+// narrowingShown is how long the log warns of a narrowed filter, as the alert does. The change may have been deliberate.
+const narrowingShown = time.Hour
+
 // journal logs the reports, for a team without Prometheus. It logs a state when that begins, and then now and again.
 // It belongs to one goroutine.
 type journal struct {
@@ -73,6 +76,7 @@ func (j *journal) writeStream(s streamReport) {
 		if len(service.missingPartitions) > 0 {
 			j.writeMissing(s.name, service.name, strings.Join(service.missingPartitions, ","))
 		}
+		j.writeNarrowing(s.name, service)
 		j.writeEffects(s.name, service)
 	}
 }
@@ -81,6 +85,14 @@ func (j *journal) writeMissing(stream, service, missing string) {
 	if j.due("missing", stream, service, missing) {
 		j.log.Warn("a service lacks JetStream consumers", "code", finding.ConsumerMissing,
 			"stream", stream, "consumer", service, "missing", missing, "fix", "start the service, which creates them again")
+	}
+}
+
+func (j *journal) writeNarrowing(stream string, s serviceReport) {
+	if j.now.Sub(s.narrowed.At) < narrowingShown && j.due("narrowed", stream, s.name, s.narrowed.Subjects) {
+		j.log.Warn("subjects have left a consumer's filter, and their events are skipped until they are added again",
+			"code", finding.FilterNarrowed, "stream", stream, "consumer", s.name, "subjects", s.narrowed.Subjects,
+			"since", s.narrowed.At.UTC().Format(time.RFC3339), "fix", "relay explain "+string(finding.FilterNarrowed))
 	}
 }
 

@@ -3,6 +3,7 @@ package watcher
 import (
 	"time"
 
+	"github.com/relay/relay/internal/consumer/inboxrow"
 	"github.com/relay/relay/internal/consumer/schedule"
 )
 
@@ -34,6 +35,7 @@ type serviceReport struct {
 	name              string
 	durables          []string
 	missingPartitions []string
+	narrowed          inboxrow.Narrowing
 	acked             uint64 // the highest sequence up to which one of its JetStream consumers has acked everything
 }
 

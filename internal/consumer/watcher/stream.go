@@ -29,8 +29,9 @@ type streamWatch struct {
 
 	state      stream.State // at the beginning of the latest round
 	services   map[string]*schedule.Service
-	checked    time.Time // as in streamReport
-	sweepMoved time.Time // when the sweep last made progress, or had nothing to do
+	filters    map[string]filterWatch // by JetStream consumer
+	checked    time.Time              // as in streamReport
+	sweepMoved time.Time              // when the sweep last made progress, or had nothing to do
 }
 
 func newStreamWatch(name string, d *database, b *broker) *streamWatch {
@@ -45,6 +46,7 @@ func (s *streamWatch) round(ctx context.Context, streams int) streamReport {
 		return streamReport{name: s.name, blind: err}
 	}
 	s.begin(l)
+	s.watchFilters(l, began)
 	var refusal error
 	l.reader.OnRefusal = func(err error) { refusal = err }
 
@@ -104,6 +106,7 @@ func (s *streamWatch) report(l *look) streamReport {
 			name:              b.Name,
 			durables:          b.Durables,
 			missingPartitions: b.MissingPartitions,
+			narrowed:          s.lastNarrowing(b.Durables),
 			acked:             slices.Max(slices.Collect(maps.Values(b.Acked()))),
 		})
 	}

@@ -1,0 +1,56 @@
+package watcher
+
+import (
+	"time"
+
+	"github.com/relay/relay/internal/consumer/effects"
+	"github.com/relay/relay/internal/consumer/inboxrow"
+	"github.com/relay/relay/internal/text/wildcard"
+)
+
+// filterWatch is what the watcher remembers of the filter of one JetStream consumer.
+type filterWatch struct {
+	subjects []string // in the latest round
+	narrowed inboxrow.Narrowing
+}
+
+// beginFilterWatch starts from the last recorded filter, so a change while the service is stopped shows at once.
+func beginFilterWatch(f effects.Filters) filterWatch {
+	if len(f.Recorded) == 0 {
+		return filterWatch{subjects: f.Present}
+	}
+	return filterWatch{subjects: f.Recorded[len(f.Recorded)-1].Subjects}
+}
+
+// after returns the watch after a round has seen these filters. A service's history also has the changes between two
+// rounds, and keeps their times across a restart. Without one, only two rounds of this process can be compared.
+func (w filterWatch) after(f effects.Filters, now time.Time) filterWatch {
+	narrowed := w.narrowed.Later(inboxrow.LastNarrowing(f.Recorded))
+	if removed := wildcard.Uncovered(w.subjects, f.Present); len(removed) > 0 {
+		narrowed = inboxrow.Narrowing{At: now, Subjects: removed}
+	}
+	return filterWatch{subjects: f.Present, narrowed: narrowed}
+}
+
+// watchFilters compares each filter with that of the last round, and forgets the JetStream consumers that are gone.
+func (s *streamWatch) watchFilters(l *look, now time.Time) {
+	filters := map[string]filterWatch{}
+	for _, b := range l.Consumers {
+		for durable, f := range b.Filters() {
+			before, known := s.filters[durable]
+			if !known {
+				before = beginFilterWatch(f)
+			}
+			filters[durable] = before.after(f, now)
+		}
+	}
+	s.filters = filters
+}
+
+// lastNarrowing returns the last narrowing of any of a service's JetStream consumers.
+func (s *streamWatch) lastNarrowing(durables []string) (last inboxrow.Narrowing) {
+	for _, durable := range durables {
+		last = last.Later(s.filters[durable].narrowed)
+	}
+	return last
+}

@@ -1,0 +1,70 @@
+package watcher
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/consumer/effects"
+	"github.com/relay/relay/internal/consumer/inboxrow"
+)
+
+const narrowedGauge = "filter_narrowed_timestamp_seconds"
+
+// A new watcher sees each history for the first time, as after a restart or an upgrade.
+func TestTimeOfARecordedNarrowing(t *testing.T) {
+	t.Parallel()
+	const now = 9
+	since := func(second int64, subjects string) inboxrow.Filter {
+		return inboxrow.Filter{Subjects: strings.Fields(subjects), First: inboxrow.Position{At: time.Unix(second, 0)}}
+	}
+	moved := since(2, "o.a")
+	moved.AfterGap = true
+	for name, c := range map[string]struct {
+		recorded []inboxrow.Filter
+		present  string
+		want     int64
+	}{
+		"no history":             {nil, "o.a", 0},
+		"a wider wildcard":       {[]inboxrow.Filter{since(1, "o.a"), since(2, "o.>")}, "", 0},
+		"a moved stream":         {[]inboxrow.Filter{since(1, "o.a o.b"), moved}, "o.a", 0},
+		"a widening is undone":   {[]inboxrow.Filter{since(1, "o.a"), since(2, "o.a o.b"), since(3, "o.a")}, "o.a", 3},
+		"a narrowing is undone":  {[]inboxrow.Filter{since(1, "o.*"), since(2, "o.a"), since(3, "o.*")}, "o.*", 2},
+		"two narrowings":         {[]inboxrow.Filter{since(1, ""), since(2, "o.*"), since(3, "o.a")}, "o.a", 3},
+		"a first filter":         {[]inboxrow.Filter{since(1, ""), since(2, "o.*")}, "o.*", 2},
+		"the service is stopped": {[]inboxrow.Filter{since(1, "o.a")}, "o.b", now},
+	} {
+		f := effects.Filters{Present: strings.Fields(c.present), Recorded: c.recorded}
+		twoRounds := beginFilterWatch(f).after(f, time.Unix(now, 0)).after(f, time.Unix(now+1, 0))
+		if got := max(0, twoRounds.narrowed.At.Unix()); got != c.want {
+			t.Errorf("%s: narrowed at %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+// The consumer has no history, like one in another language.
+func TestNarrowingBetweenTwoRounds(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	_, err := s.js.UpdateConsumer(t.Context(), s.stream, jetstream.ConsumerConfig{
+		Durable: "billing", AckPolicy: jetstream.AckAllPolicy, Metadata: map[string]string{inboxrow.FilterPendingKey: "order"},
+	})
+	s.check(err)
+	s.expect(gauges{narrowedGauge: 0})
+	s.register("billing", "order")
+	s.expect(gauges{narrowedGauge: 0})
+	s.register("billing", "order", "refund")
+	s.expect(gauges{narrowedGauge: 0})
+
+	before := time.Now().Unix()
+	s.register("billing", "order")
+	narrowed := s.round()[narrowedGauge]
+	if narrowed < float64(before) {
+		t.Errorf("narrowed at %v, want %d or later", narrowed, before)
+	}
+	s.expectLog(`code=filter_narrowed .*consumer=billing subjects=\[\w+\.refund\]`)
+	s.register("billing", "*")
+	s.expect(gauges{narrowedGauge: narrowed})
+}
