@@ -53,7 +53,7 @@
 //	        send              a publisher and a recorder
 //	    then                  slot.Replace writes the slot's record, and copies the temporary slot
 //
-// A snapshot has its own connection, on which it locks the tables. A watcher, on a further one, closes that connection
+// A snapshot has its own connection, on which it locks the tables. The lock guard, on another, closes that connection
 // for a migration. While the snapshot lasts, a query on conn that locks the tables could wait behind that migration.
 // The publisher has its own connection to NATS, and the recorder, which writes the receipts, its own to PostgreSQL. A
 // comparison may also read the pending events from an idle slot, on a replication connection that it closes before

@@ -64,7 +64,7 @@ func TestConsumer(t *testing.T) {
 
 	request, writer := otel.Tracer("orders").Start(t.Context(), "POST /orders")
 	check(t, pgx.BeginFunc(request, db, func(tx pgx.Tx) error {
-		_, err := Events.Insert(request, tx, placed(1), outbox.Draft{Topic: "order.placed", Payload: []byte(`"no order"`)})
+		_, err := Events.Insert(request, tx, placed(orderID(1)), outbox.Draft{Topic: "order.placed", Payload: []byte(`"no order"`)})
 		return err
 	}))
 	writer.End()

@@ -2,6 +2,7 @@ package integrations
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -32,8 +33,8 @@ func testFramework(t *testing.T, tlsFile string, start func(db *pgxpool.Pool, na
 	config.NATS.URL = "nats://admin:secret@" + broker.Addr()
 	config.MaxBytes = 1 << 20
 	relay := relaytest.Start(t, config)
-	for range 5 {
-		check(t, pgx.BeginFunc(t.Context(), db, func(tx pgx.Tx) error { return Place(t.Context(), tx, "ann") }))
+	for n := range 5 {
+		check(t, pgx.BeginFunc(t.Context(), db, func(tx pgx.Tx) error { return Place(t.Context(), tx, fmt.Sprint(n+1)) }))
 	}
 	_, err := db.Exec(t.Context(), `INSERT INTO processed_events (consumer, event_id) VALUES ('shipping', $1)`, relay.Published(t)[1].ID)
 	check(t, err)
@@ -43,7 +44,7 @@ func testFramework(t *testing.T, tlsFile string, start func(db *pgxpool.Pool, na
 	start(db, "nats://shipping:secret@"+broker.Addr())
 	sandbox.WaitFor(t, time.Minute, "all events are processed", func() (bool, error) { return count(t, db, "processed_events") == 5, nil })
 	var shipped string
-	check(t, db.QueryRow(t.Context(), `SELECT array_agg(order_id ORDER BY n)::text FROM shipments`).Scan(&shipped))
+	check(t, db.QueryRow(t.Context(), `SELECT array_agg(customer ORDER BY n)::text FROM shipments JOIN orders ON id = order_id`).Scan(&shipped))
 	if shipped != "{1,3,4,5}" {
 		t.Errorf("shipped %s", shipped)
 	}
@@ -71,7 +72,7 @@ func testRenewal(t *testing.T, db *pgxpool.Pool, js jetstream.JetStream) {
 	_, err := db.Exec(t.Context(), `INSERT INTO processed_events VALUES ('shipping', 'copy', now() - interval '1 day')`)
 	check(t, err)
 	header := nats.Header{outbox.HeaderMsgID: {"copy"}, outbox.HeaderID: {"copy"}, outbox.HeaderRepaired: {"true"}}
-	_, err = js.PublishMsg(t.Context(), &nats.Msg{Subject: "outbox.order.placed", Header: header, Data: []byte(`{"id": 2}`)})
+	_, err = js.PublishMsg(t.Context(), &nats.Msg{Subject: "outbox.order.placed", Header: header, Data: placed(orderID(2)).Payload})
 	check(t, err)
 	sandbox.WaitFor(t, time.Minute, "the id is renewed", func() (bool, error) {
 		return count(t, db, `processed_events WHERE processed_at < now() - interval '1 hour'`) == 0, nil

@@ -40,7 +40,7 @@ func TestArchive(t *testing.T) {
 		})
 	}
 	check(t, pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		_, err := Events.Insert(ctx, tx, placed(1), placed(2), placed(3))
+		_, err := Events.Insert(ctx, tx, placed(orderID(1)), placed(orderID(2)), placed(orderID(3)))
 		return err
 	}))
 	sandbox.WaitFor(t, time.Minute, "all events are archived", func() (done bool, err error) {

@@ -46,7 +46,11 @@ func TestServe(t *testing.T) {
 	awaitShipments(t, db, 1)
 
 	check(t, pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		_, err := outbox.Insert(ctx, tx, outbox.Draft{Topic: "order.cancelled", AggregateID: "order-1", Payload: []byte(`{"id": 1}`)})
+		var id string
+		check(t, tx.QueryRow(ctx, `SELECT id FROM orders`).Scan(&id))
+		cancelled := placed(id)
+		cancelled.Topic = "order.cancelled"
+		_, err := outbox.Insert(ctx, tx, cancelled)
 		return err
 	}))
 	awaitShipments(t, db, 0)
@@ -88,7 +92,7 @@ func TestServeWithTLS(t *testing.T) {
 	check(t, err)
 	_, err = js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OUTBOX", Subjects: []string{"outbox.>"}})
 	check(t, err)
-	_, err = js.Publish(t.Context(), "outbox.order.placed", []byte(`{"id": 1}`), jetstream.WithMsgID("1"))
+	_, err = js.Publish(t.Context(), "outbox.order.placed", placed(orderID(1)).Payload, jetstream.WithMsgID("1"))
 	check(t, err)
 	inBackground(t, func(ctx context.Context) error { return inbox.Serve(ctx, service) })
 	awaitShipments(t, db, 1)

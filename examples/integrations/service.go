@@ -15,23 +15,23 @@ import (
 )
 
 // Schema creates the tables of the examples.
-const Schema = `CREATE TABLE orders (id bigserial PRIMARY KEY, customer text NOT NULL);
-CREATE TABLE shipments (order_id bigint NOT NULL);`
+const Schema = `CREATE TABLE orders (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), customer text NOT NULL);
+CREATE TABLE shipments (order_id uuid NOT NULL);`
 
 // Order is a row of orders.
 type Order struct {
-	ID       int64
+	ID       string
 	Customer string
 }
 
-func placed(id int64) outbox.Draft {
-	aggregate := fmt.Sprint("order-", id) // not the bare number, which a customer can have, too
-	return outbox.Draft{Topic: "order.placed", AggregateID: aggregate, Payload: fmt.Appendf(nil, `{"id": %d}`, id)}
+func placed(id string) outbox.Draft {
+	aggregate := "order-" + id
+	return outbox.Draft{Topic: "order.placed", AggregateID: aggregate, Payload: fmt.Appendf(nil, `{"id": %q}`, id)}
 }
 
 // Place writes an order and its event with pgx.
 func Place(ctx context.Context, tx pgx.Tx, customer string) error {
-	var id int64
+	var id string
 	if err := tx.QueryRow(ctx, `INSERT INTO orders (customer) VALUES ($1) RETURNING id`, customer).Scan(&id); err != nil {
 		return err
 	}

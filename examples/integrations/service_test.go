@@ -1,6 +1,7 @@
 package integrations
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -14,8 +15,8 @@ import (
 )
 
 func TestAnOrderIsShippedOnce(t *testing.T) {
-	db, config := servers(t) // your test database, and a pipeline.Config with both URLs
-	relay := relaytest.Start(t, config)
+	db, natsURL := testServers(t) // a pool of your test database, and the URL of an empty NATS server
+	relay := relaytest.Start(t, pipeline.Config{DatabaseURL: db.Config().ConnString(), NATS: stream.ConnConfig{URL: natsURL}})
 	check(t, pgx.BeginFunc(t.Context(), db, func(tx pgx.Tx) error {
 		check(t, Place(t.Context(), tx, "ann"))
 		relaytest.RequireEvent(t, tx, "order.placed")
@@ -25,6 +26,12 @@ func TestAnOrderIsShippedOnce(t *testing.T) {
 	if n := count(t, db, "shipments"); n != 1 {
 		t.Errorf("%d shipments", n)
 	}
+}
+
+func testServers(t *testing.T) (db *pgxpool.Pool, natsURL string) {
+	t.Helper()
+	db, config := servers(t)
+	return db, config.NATS.URL
 }
 
 // servers uses this repository's sandbox. A service would use containers, or servers that its CI provides.
@@ -51,3 +58,6 @@ func count(t *testing.T, db *pgxpool.Pool, table string) (n int) {
 	check(t, db.QueryRow(t.Context(), "SELECT count(*) FROM "+table).Scan(&n))
 	return n
 }
+
+// orderID returns the UUID of a test's n-th order.
+func orderID(n int) string { return fmt.Sprintf("00000000-0000-4000-8000-%012d", n) }

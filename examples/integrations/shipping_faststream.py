@@ -54,7 +54,7 @@ async def transaction() -> AsyncIterator[AsyncConnection]:
     config=CONSUMER,
     ack_policy=AckPolicy.NACK_ON_ERROR,  # by default a failed message is never delivered again
 )
-async def ship(order: dict[str, int], message: NatsMessage) -> None:
+async def ship(order: dict[str, str], message: NatsMessage) -> None:
     event_id = message.headers["Nats-Msg-Id"]  # message.message_id differs with each delivery
     async with transaction() as db:
         if (await db.execute(CLAIM, (event_id,))).rowcount == 1:

@@ -9,6 +9,7 @@ import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
+from uuid import UUID
 
 from psycopg import AsyncConnection
 from relay_inbox import Message, serve
@@ -55,12 +56,12 @@ class Base(DeclarativeBase):
 
 class Shipment(Base):
     __tablename__ = "shipments"
-    order_id: Mapped[int] = mapped_column(primary_key=True)
+    order_id: Mapped[UUID] = mapped_column(primary_key=True)
 
 
 async def ship(tx: AsyncConnection, message: Message) -> None:
     async with session_on(tx) as session:
-        session.add(Shipment(order_id=message.json()["id"]))
+        session.add(Shipment(order_id=UUID(message.json()["id"])))
 
 
 async def main() -> None:

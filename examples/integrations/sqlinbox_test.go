@@ -27,6 +27,8 @@ import (
 func consumeOrders(t *testing.T, n int, service func(context.Context, jetstream.Consumer, pipeline.Config) error) *pgxpool.Pool {
 	t.Helper()
 	db, config := servers(t)
+	_, err := db.Exec(t.Context(), `ALTER TABLE shipments ALTER order_id TYPE bigint USING NULL`)
+	check(t, err)
 	nc, err := nats.Connect(config.NATS.URL)
 	check(t, err)
 	defer nc.Close()

@@ -26,37 +26,40 @@ func TestWriters(t *testing.T) {
 	}
 	pool := stdlib.OpenDBFromPool(db)
 	defer pool.Close()
+	var want []string
 	for _, prepare := range []bool{false, true} {
 		orm, err := gorm.Open(postgres.New(postgres.Config{Conn: pool}), &gorm.Config{PrepareStmt: prepare})
 		check(t, err)
-		check(t, PlaceWithGORM(ctx, orm, &Order{Customer: "ann"}))
+		check(t, PlaceWithGORM(ctx, orm, &Order{ID: orderID(len(want) + 1), Customer: "ann"}))
+		want = append(want, "order-"+orderID(len(want)+1))
 		err = orm.Transaction(func(tx *gorm.DB) error {
-			check(t, PlaceWithGORM(t.Context(), tx, &Order{Customer: "bob"}))
+			check(t, PlaceWithGORM(t.Context(), tx, &Order{ID: orderID(9), Customer: "bob"}))
 			relaytest.RequireEvent(t, tx.Statement.ConnPool, "order.placed")
 			return rollback
 		})
 		if !errors.Is(err, rollback) {
 			t.Error(err)
 		}
-		refused(outbox.InsertTx(ctx, orm.Statement.ConnPool, placed(0)))
-		refused(outbox.InsertTx(ctx, orm, placed(0)))
+		refused(outbox.InsertTx(ctx, orm.Statement.ConnPool, placed(orderID(0))))
+		refused(outbox.InsertTx(ctx, orm, placed(orderID(0))))
 	}
 
 	queries := &Queries{db}
-	refused(queries.Emit(ctx, placed(0)))
+	refused(queries.Emit(ctx, placed(orderID(0))))
 	check(t, pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		_, err := queries.WithTx(tx).Emit(ctx, placed(7))
+		_, err := queries.WithTx(tx).Emit(ctx, placed(orderID(7)))
 		return err
 	}))
 
 	_, err := db.Exec(ctx, snippets(t, "producing.md", "sql")[0])
 	check(t, err)
 
+	want = append(want, "order-"+orderID(7), "order-0b7e2c1e-5d0a-4c57-9a53-6c1f1f0c8a11")
 	var got []string
 	for _, m := range relay.Published(t) {
 		got = append(got, m.AggregateID)
 	}
-	if n := count(t, db, "orders"); n != 3 || !slices.Equal(got, []string{"order-1", "order-3", "order-7", "order-42"}) {
+	if n := count(t, db, "orders"); n != 3 || !slices.Equal(got, want) {
 		t.Errorf("%d orders, events of %v", n, got)
 	}
 }

@@ -2,7 +2,6 @@ package clients
 
 import (
 	"slices"
-	"strconv"
 	"testing"
 
 	"github.com/nats-io/nats.go"
@@ -45,7 +44,7 @@ func TestCopyOfAnExampleSwitchesToThePackage(t *testing.T) {
 			place := func() {
 				id := fixture.EventID(len(orders))
 				orders = append(orders, id)
-				s.publishMsg(order(id, strconv.Quote(id)))
+				s.publishMsg(order(id))
 			}
 			old := start("old")
 			s.awaitIdle()
@@ -114,7 +113,7 @@ func drain(b *testing.B, example program, events int, eachTenth func(*sandbox.Pr
 	b.Helper()
 	w := harness.New(b, harness.Config{DDL: []string{}, NoSlot: true})
 	for _, id := range fixture.EventIDs(1, events) {
-		m := order(id, strconv.Quote(id))
+		m := order(id)
 		m.Subject = w.Subject("order.placed")
 		if _, err := w.JS.PublishMsg(b.Context(), m); err != nil {
 			b.Fatal(err)

@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/fixture"
 	"github.com/relay/relay/test/harness"
 	"github.com/relay/relay/test/reference"
 )
@@ -95,23 +97,24 @@ func TestDrizzle(t *testing.T) {
 func shipsOnce(t *testing.T, service program) {
 	t.Helper()
 	s := newSite(t, service)
-	s.Exec(`CREATE TABLE shipments (order_id bigint, n serial)`)
+	s.Exec(`CREATE TABLE shipments (order_id uuid, n serial)`)
 	s.replica()
 	s.awaitIdle()
 	s.Exec(`CREATE SEQUENCE commits;
 		CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN ASSERT nextval('commits') <> 2; RETURN NULL; END$$;
 		CREATE CONSTRAINT TRIGGER refuse AFTER INSERT ON processed_events INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION refuse()`)
-	for _, id := range []string{"1", "2", "3", "1"} {
-		s.publishMsg(order(id, id))
+	ids := fixture.EventIDs(1, 3)
+	for _, id := range append(ids, ids[0]) {
+		s.publishMsg(order(id))
 	}
 	s.awaitIdle()
-	s.expectRows(`SELECT order_id::text FROM shipments ORDER BY n`, "1", "2", "3")
+	s.expectRows(`SELECT order_id::text FROM shipments ORDER BY n`, ids...)
 	s.expectRows(`SELECT last_value::text FROM commits`, "4")
 }
 
-// order returns the event of an order, whose id is given as JSON.
-func order(eventID, orderID string) *nats.Msg {
-	m := event(eventID)
-	m.Data = []byte(`{"id": ` + orderID + `}`)
+// order returns the event of an order, which has the order's id.
+func order(id string) *nats.Msg {
+	m := event(id)
+	m.Data = fmt.Appendf(nil, `{"id": %q}`, id)
 	return m
 }

@@ -3,6 +3,7 @@ package incidents
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"os"
 	"os/exec"
 	"regexp"
@@ -32,7 +33,9 @@ type shop struct {
 	watcher                *sandbox.Process
 	relayAddr, watcherAddr string
 	stopService            func()
-	handlerSQL             string // a further statement of the services that start from now on
+	handlerSQL             string   // a further statement of the services that start from now on
+	topics                 []string // likewise, their topics
+	serviceLog             *slog.Logger
 
 	relayScrape, watcherScrape string
 	rollbackScrape             string // see awaitRollback
@@ -54,6 +57,8 @@ func newShop(t *testing.T, cfg harness.Config, inboxURL string) *shop {
 	w.Limits.StreamPause = 500 * time.Millisecond
 	w.Limits.StreamBackoff = 500 * time.Millisecond
 	s := &shop{World: w, t: t, inboxURL: cmp.Or(inboxURL, w.Database), natsURL: w.NC.Opts.Servers[0]}
+	s.topics = []string{"order"}
+	s.serviceLog = sandbox.Logger(t)
 	s.relayAddr = s.freeAddr()
 	s.watcherAddr = s.freeAddr()
 	s.exec(s.inboxURL, inbox.DDL()+effectsTable)
@@ -98,11 +103,18 @@ func (s *shop) startRelay(flags ...string) {
 	s.relay = s.StartCommand(append([]string{"run", "--listen", s.relayAddr}, flags...)...)
 }
 
+func (s *shop) subjects(topics ...string) (subjects []string) {
+	for _, topic := range topics {
+		subjects = append(subjects, s.Subject(topic))
+	}
+	return subjects
+}
+
 func (s *shop) startService(databaseURL string) {
 	further := s.handlerSQL
 	service := inbox.Service{
-		Name: "shipping", Stream: s.StreamName, Subjects: []string{s.Subject("order")},
-		DatabaseURL: databaseURL, NATSURL: s.natsURL, Config: inbox.Config{Batch: 50, Log: sandbox.Logger(s.t)},
+		Name: "shipping", Stream: s.StreamName, Subjects: s.subjects(s.topics...),
+		DatabaseURL: databaseURL, NATSURL: s.natsURL, Config: inbox.Config{Batch: 50, Log: s.serviceLog},
 		Handle: func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 			_, err := tx.Exec(ctx, `INSERT INTO effects VALUES ($1);`+further, pgx.QueryExecModeSimpleProtocol, m.ID)
 			return err
@@ -215,6 +227,21 @@ func (s *shop) paste(output string) {
 	if answer, err := shell.CombinedOutput(); err != nil {
 		s.t.Fatalf("%s: %v\n%s", line, err, answer)
 	}
+}
+
+// shell pastes a block of the manual, with the shop's stream and database, and returns its output.
+func (s *shop) shell(block string) string {
+	s.t.Helper()
+	script := "CONSUMER_DATABASE_URL=$0\n" + strings.ReplaceAll(block, "OUTBOX", s.StreamName)
+	return harness.Execute(s.t, s.t.TempDir(), "sh", "-ec", script, s.inboxURL)
+}
+
+// awaitRetries waits until the service has handled all that was redelivered.
+func (s *shop) awaitRetries() {
+	s.t.Helper()
+	sandbox.WaitFor(s.t, harness.Limit, "the redelivered events are handled", func() (bool, error) {
+		return value[int](s, s.inboxURL, `SELECT count(*) FROM inbox_dead`) == 0, nil
+	})
 }
 
 // The exit codes of verify.

@@ -1,11 +1,10 @@
 package manual
 
 import (
-	"encoding/json"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -117,18 +116,16 @@ func (p *production) finishRestore(want aftermath) {
 // listsRolledBack checks that the page's commands print exactly the events whose orders the database has lost.
 func (p *production) listsRolledBack() {
 	p.t.Helper()
-	var report struct {
-		RolledBack uint64 `json:"rolled_back"`
+	_, output := p.run(p.quoted("relay repair --dry-run"))
+	var listed string
+	if command := regexp.MustCompile(`relay tail [^"\n]*`).FindString(output); command != "" {
+		listed = p.succeeds(command + " --body")
 	}
-	_, output := p.run(p.quoted("relay verify") + " --log-level=error") // a missing slot is a fault
-	p.must(json.NewDecoder(strings.NewReader(output)).Decode(&report))
-	first := p.stream().CachedInfo().State.LastSeq - report.RolledBack + 1
-	listed := p.succeeds(strings.Replace(p.quoted("relay tail"), "SEQUENCE", strconv.FormatUint(first, 10), 1))
 
 	kept := p.column(p.app, "SELECT id::text FROM orders")
 	for _, order := range p.storedOrders() {
 		if lost := !slices.Contains(kept, order.ID); lost != strings.Contains(listed, order.ID) {
-			p.t.Fatalf("order %s is lost: %t, which the %d listed events contradict", order.ID, lost, report.RolledBack)
+			p.t.Fatalf("order %s is lost: %t, which the list contradicts:\n%s", order.ID, lost, output)
 		}
 	}
 }
