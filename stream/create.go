@@ -20,8 +20,8 @@ const DefaultDuplicateWindow = 2 * time.Minute
 // OwnStream is the fix where several relays, or others, write into one stream.
 const OwnStream = "give each relay a stream and subjects of its own (--stream, --subject)"
 
-// ErrSubjectPrefix is the error of a subject template that begins with a column. Its subjects could be any, so no
-// stream can listen to them.
+// ErrSubjectPrefix is the error of a subject template that begins with a column. Its subjects could be any, so it
+// needs a stream that exists already.
 var ErrSubjectPrefix = errors.New("the subject template begins with a column")
 
 // Options are the options of Create.
@@ -49,16 +49,17 @@ func (o Options) Subjects() ([]string, error) {
 // MaxAge and MaxBytes. When full, it refuses new messages rather than dropping old ones. It takes batches if the
 // server can. Create does not change an existing stream: diff lists the differences, one line each.
 func Create(ctx context.Context, nc *nats.Conn, domain string, opts Options) (created bool, s State, diff []string, err error) {
-	subjects, err := opts.Subjects()
-	if err != nil {
-		return false, State{}, nil, err
-	}
 	s, err = Inspect(ctx, nc, domain, opts.Name)
 	if err == nil {
 		return false, s, opts.diff(s), nil
 	}
 	if !errors.Is(err, ErrStreamMissing) {
 		return false, State{}, nil, err
+	}
+	subjects, err := opts.Subjects()
+	if err != nil { // its advice, another template, would move the events away from their consumers
+		return false, State{}, nil, fmt.Errorf("stream %q: %w, and its subjects are not known, because %w (%q)",
+			opts.Name, ErrStreamMissing, ErrSubjectPrefix, opts.SubjectTemplate)
 	}
 	account, err := AskAccount(ctx, nc, domain)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/text/quote"
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )
 
@@ -89,17 +90,36 @@ func (s StreamSettings) Findings(accepted StreamSettings) (l finding.List) {
 	return l
 }
 
-// Advise makes the commands that restore these settings the fix of err, if err says that their stream is missing.
-func (s StreamSettings) Advise(name string, err error) error {
-	if s.Name != name || !errors.Is(err, stream.ErrStreamMissing) {
+// Advise makes the commands of [StreamSettings.Restore] the fix of err, if err says that the stream is missing.
+func (s StreamSettings) Advise(name, subjectTemplate string, err error) error {
+	fix := s.Restore(name, subjectTemplate)
+	if fix == "" || !errors.Is(err, stream.ErrStreamMissing) {
 		return err
 	}
-	return &finding.Error{Code: finding.StreamMissing, Err: err, Fix: s.Restore()}
+	return &finding.Error{Code: finding.StreamMissing, Err: err, Fix: fix}
 }
 
-// Restore returns the commands that create a lost stream with these settings. The nats CLI sets those for which relay
-// has no flag.
-func (s StreamSettings) Restore() string {
+// Restore returns the steps that create a missing stream, with these settings if they are that stream's. It returns ""
+// if they are not, and a plain relay setup will do.
+func (s StreamSettings) Restore(name, subjectTemplate string) string {
+	known := s.Name == name
+	if !known {
+		s = StreamSettings{}
+	}
+	// A template that begins with a column does not tell the stream's subjects, and they are not stored.
+	if _, err := stream.Pattern(cmp.Or(subjectTemplate, outbox.DefaultTemplate)); err != nil {
+		return "set SUBJECT_PREFIX to what the rows' subjects begin with, such as orders for orders.created\n" +
+			"if the stream needs further subjects, stop the relays until you have created it and added those\n" +
+			s.commands("relay stream create --stream "+quote.Shell(name)+` --subject "${SUBJECT_PREFIX:?}.{topic}"`)
+	}
+	if !known {
+		return ""
+	}
+	return s.commands("relay setup")
+}
+
+// commands adds these settings to a command that creates a stream. The nats CLI sets those for which relay has no flag.
+func (s StreamSettings) commands(create string) string {
 	flag := func(needed bool, name string, value any) string {
 		if !needed {
 			return ""
@@ -107,7 +127,7 @@ func (s StreamSettings) Restore() string {
 		return fmt.Sprint(" --", name, " ", value)
 	}
 	defaultDuplicateWindow := min(stream.DefaultDuplicateWindow, cmp.Or(s.MaxAge, stream.DefaultDuplicateWindow))
-	fix := "relay setup" + flag(s.Replicas > 1, "replicas", s.Replicas) +
+	fix := create + flag(s.Replicas > 1, "replicas", s.Replicas) +
 		flag(s.MaxAge > 0, "max-age", s.MaxAge) +
 		flag(s.MaxBytes > 0, "max-bytes", s.MaxBytes) +
 		flag(s.DuplicateWindow > 0 && s.DuplicateWindow != defaultDuplicateWindow, "duplicate-window", s.DuplicateWindow)

@@ -14,7 +14,7 @@ func TestRestore(t *testing.T) {
 			Name: "A", Replicas: 3, MaxMsgs: 5, MaxMsgsPerSubject: 6, MaxMsgSize: 7, Discard: "old",
 		},
 	} {
-		if got := s.Restore(); got != want {
+		if got := s.Restore(s.Name, "outbox.{topic}"); got != want {
 			t.Errorf("%+v: got %q, want %q", s, got, want)
 		}
 	}

@@ -73,8 +73,10 @@ func (p Pipeline) readLastDelivery(ctx context.Context, nc *nats.Conn, system st
 	}
 	reader := stream.Reader{Conn: nc, Domain: p.NATS.JSDomain, Stream: s, Subjects: ">"}
 	shared := s.Shared(p.Subject.String())
-	if shared && !s.SubjectTransform {
-		reader.Subjects, _ = stream.Pattern(p.Subject.String()) // "" only for a template that no relay runs with
+	own, err := stream.Pattern(p.Subject.String())
+	findable := err == nil && !s.SubjectTransform // else no filter matches relay's stored messages
+	if shared && findable {
+		reader.Subjects = own
 	}
 	m, err := reader.Last(ctx)
 	if err != nil && !errors.Is(err, stream.ErrNoMessage) {

@@ -20,6 +20,11 @@ func KeepAhead(ctx context.Context, p Pipeline) (retry time.Time) {
 	return keeperOfAll(p).keepAhead(ctx)
 }
 
+// LastDelivery returns the evidence that the check for a clone reads from the stream.
+func LastDelivery(ctx context.Context, p Pipeline, system string) (time.Time, error) {
+	return p.lastDelivery(ctx, system)
+}
+
 func keeperOfAll(p Pipeline) *partitionKeeper {
 	k := &partitionKeeper{Pipeline: p}
 	k.tables.Store(&p.Slot.Tables)

@@ -39,6 +39,6 @@ func byOtherRelay(m *stream.Message, own outbox.Origin) bool {
 // sharesInPeace reports whether a relay with this fence and template is undisturbed by messages on another relay's
 // subject: that subject is not among its own, and its fence is not around the whole stream.
 func sharesInPeace(s stream.State, fence stream.Fence, template, otherSubject string) bool {
-	own, _ := stream.Pattern(template) // "" only for a template that no relay runs with
+	own, _ := stream.Pattern(template) // "" if it begins with a column: then only the fence decides
 	return !stream.Covered([]string{own}, otherSubject) && s.Fence(fence, template) != stream.FenceStream
 }

@@ -32,7 +32,7 @@ type ResetPlan struct {
 	DuplicateWindow time.Duration // for which a shared stream remembers an id
 
 	origin   outbox.Origin // of this slot and cluster
-	subjects string        // relay's part of a stream that has other subjects too; otherwise empty
+	subjects string        // relay's part of a stream that has other subjects too, if known; otherwise empty
 }
 
 // deletes reports whether the message is one of Messages. A slot of the same name that publishes from another cluster
@@ -190,18 +190,21 @@ func (p Pipeline) judgeAfterReset(catalog slot.State) finding.List {
 // messages, since a single one that must stay makes the stream a shared one. With takeOver, the messages that a slot of
 // this name has sent from another PostgreSQL cluster are deleted, too; without it, they are a reason to refuse.
 func (p Pipeline) planStreamReset(ctx context.Context, nc *nats.Conn, plan *ResetPlan, takeOver bool) error {
+	// If the template begins with a column, setup cannot create the stream, and any of its subjects may be another's.
+	own, err := stream.Pattern(p.Subject.String())
+	knowsSubjects := err == nil
 	s, err := p.inspectStream(ctx, nc)
-	if errors.Is(err, stream.ErrStreamMissing) {
+	if errors.Is(err, stream.ErrStreamMissing) && knowsSubjects {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
 	plan.Stream = true
-	plan.Shared = s.Shared(p.Subject.String())
+	plan.Shared = !knowsSubjects || s.Shared(p.Subject.String())
 	plan.DuplicateWindow = s.DuplicateWindow
 	if plan.Shared {
-		plan.subjects, _ = stream.Pattern(p.Subject.String()) // "" only for a template that no relay runs with
+		plan.subjects = own
 	}
 	if err := p.countMessages(ctx, nc, s, plan, takeOver); err != nil {
 		return err

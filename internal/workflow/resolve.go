@@ -34,15 +34,17 @@ func (p Pipeline) Resolve(ctx context.Context) (Pipeline, error) {
 // AdviseOnLostStream gives the error of a missing stream a fix that recreates the stream with its accepted settings,
 // which are stored with the slot. It returns any other error as it is.
 func (p Pipeline) AdviseOnLostStream(ctx context.Context, err error) error {
-	if !p.Stored.Found() || !errors.Is(err, stream.ErrStreamMissing) {
+	if !errors.Is(err, stream.ErrStreamMissing) {
 		return err
 	}
 	var accepted setup.StreamSettings
-	_ = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) { // without them, the error keeps its fix
-		accepted, err = setup.Accepted(ctx, conn, p.Slot.Slot)
-		return err
-	})
-	return accepted.Advise(p.Stream, err)
+	if p.Stored.Found() {
+		_ = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) { // the error has a fix without them, too
+			accepted, err = setup.Accepted(ctx, conn, p.Slot.Slot)
+			return err
+		})
+	}
+	return accepted.Advise(p.Stream, p.Subject.String(), err)
 }
 
 // with returns the pipeline for a stored set-up. The given settings take precedence over it.

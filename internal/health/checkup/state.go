@@ -113,8 +113,8 @@ func (s *inspection) judgeState(facts stateFacts, err error) (l finding.List) {
 	return l
 }
 
-// restoreLostStream returns the commands that recreate a missing stream with its accepted settings, or "" if none are
-// known.
+// restoreLostStream returns the commands that recreate a missing stream with its accepted settings, or "" if nothing
+// better than a plain relay setup is known.
 func (s *inspection) restoreLostStream(ctx context.Context) string {
 	if !errors.Is(s.streamErr, stream.ErrStreamMissing) {
 		return ""
@@ -124,8 +124,8 @@ func (s *inspection) restoreLostStream(ctx context.Context) string {
 		accepted, err = setup.Accepted(ctx, conn, s.Slot.Slot)
 		return err
 	})
-	if err != nil || accepted.Name != s.Stream { // checkState reports the error
+	if err != nil { // checkState reports the error
 		return ""
 	}
-	return accepted.Restore()
+	return accepted.Restore(s.Stream, s.Subject.String())
 }

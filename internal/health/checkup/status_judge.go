@@ -20,7 +20,7 @@ import (
 // and the verdict of the worst. It is pure.
 func (q StatusQuery) judge(a *answers) *StatusReport {
 	r := &StatusReport{}
-	streamErr := a.accepted.Advise(q.Stream, q.StreamError(a.streamErr))
+	streamErr := a.accepted.Advise(q.Stream, q.Subject.String(), q.StreamError(a.streamErr))
 	if errors.Is(streamErr, errStreamGuessed) {
 		r.Reasons.Add(finding.Unknown, "stream", finding.StreamUnknown, "", "the stream is not checked: %v", streamErr)
 		streamErr = nil
