@@ -95,7 +95,7 @@ const (
 	RowsUnstorable   Code = "rows_unstorable"     // sampled rows make no valid event with this layout
 	RowsMove         Code = "rows_move"           // a row that moves between partitions is sent again
 	RowsNotDue       Code = "rows_not_due"        // rows have times in the future, for which relay does not wait
-	BodyDiffers      Code = "body_differs"        // the former publisher sends another body than relay would
+	BodyDiffers      Code = "body_differs"        // the former publisher sends another subject, id or body than relay would
 	TimeMissing      Code = "time_missing"        // no mapped column tells a row's age
 	ColumnGenerated  Code = "column_generated"    // the column is generated and not published
 	ColumnNullable   Code = "column_nullable"     // a row could lack what every event must have

@@ -70,7 +70,8 @@ func (s State) judgeSubjects(r *streamReport, subjectTemplate string) {
 	if len(s.Subjects) > 0 {
 		have = "listens to " + strings.Join(s.Subjects, ", ")
 	}
-	fix := s.addSubject(pattern)
+	fix := "if consumers expect these events on the stream's present subjects, set --subject to those; otherwise:\n" +
+		s.addSubject(pattern)
 	some := touched(s.Subjects, pattern)
 	r.warn(some, "subjects", finding.StreamSubjectsPartial, fix,
 		have+", the relay's subjects are "+pattern+": it would refuse some events")
@@ -110,10 +111,14 @@ func (s State) addPassed(l *finding.List, subjectTemplate string) {
 	if s.AllowBatched {
 		batches = "allowed"
 	}
+	takes := " takes " + subjectTemplate
+	if _, err := Pattern(subjectTemplate); err != nil {
+		takes = " must take each row's " + subjectTemplate
+	}
 	for _, check := range []struct{ about, text string }{
 		{"takes_messages", "neither sealed, a mirror nor a counter"},
 		{"acks", "an ack for each message, after the server has written it"},
-		{"subjects", strings.Join(s.Subjects, ", ") + " takes " + subjectTemplate},
+		{"subjects", strings.Join(s.Subjects, ", ") + takes},
 		{"own_copy", "no sources, subject transform or message TTL"},
 		{"retention", s.Retention},
 		{"storage", s.Storage},

@@ -17,8 +17,10 @@ func TestFixKeepsOtherSubjects(t *testing.T) {
 		"*.created":              "choose another --subject, or change the stream's *.created so that outbox.> can be added",
 	} {
 		l := State{Name: "S", Subjects: strings.Fields(have)}.Findings("outbox.{topic}")
-		if got := l[slices.IndexFunc(l, func(f finding.Finding) bool { return f.About == "subjects" })].Fix; got != want {
-			t.Errorf("%s: got %q, want %q", have, got, want)
+		fix := l[slices.IndexFunc(l, func(f finding.Finding) bool { return f.About == "subjects" })].Fix
+		first, got, _ := strings.Cut(fix, "\n")
+		if !strings.Contains(first, "set --subject") || got != want {
+			t.Errorf("%s: got %q, want --subject and then %q", have, fix, want)
 		}
 	}
 }

@@ -32,6 +32,7 @@ type DoctorReport struct {
 	production      bool        // the checks include those of the production checklist
 	missesChecklist bool        // they do not, and the checklist would add a finding or raise its level
 	guessed         Guessed     // the heading leaves those names out
+	jobSubjectFix   string      // what gives relay the subjects of the job that it replaces; "" if it has them
 }
 
 // DoctorCheck is a finding about one of the servers.
@@ -67,7 +68,7 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 		nats.Restore = s.restoreLostStream(ctx)
 		report.addPostgres(ctx, s, &pg, nats, o)
 	}
-	report.add(onNATS, nats.Findings()...)
+	report.add(onNATS, report.preferJobSubjects(nats.Findings())...)
 	report.add(onNATS, s.checkConsumersKnown(ctx, nats)...)
 	if nats.ConnectErr == nil {
 		report.add(onNATS, judgePayload(nats, pg, postgresErr)...)

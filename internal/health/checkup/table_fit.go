@@ -26,6 +26,9 @@ func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postg
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		examined := fit.Examine(ctx, conn, t.cfg, s.seen)
 		t.addFit(examined, o)
+		if nats.Stream != nil {
+			t.found = append(t.found, examined.CheckSubjects(ctx, *nats.Stream)...)
+		}
 		if t.needsMappingByHand() {
 			r.fixes.Setup = fit.MapByHand // setup would refuse the table
 		}
@@ -43,7 +46,12 @@ func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postg
 		t.found.Unknown("rows", "not checked: %s", err)
 		return t.found
 	}
-	return append(t.found, s.checkPredecessor(ctx, t.cfg, nats.Tail, o)...)
+	job := s.checkPredecessor(ctx, t.cfg, nats, o)
+	if job.Command != "" {
+		r.fixes.Setup = job.Command // any other setup would store flags that do not match the job
+	}
+	r.jobSubjectFix = job.SubjectFix
+	return append(t.found, job.Findings...)
 }
 
 // tablesCheck is the state of one call of checkTables.

@@ -3,7 +3,8 @@
 // Names and types only nominate columns. A sample of the rows and the constant defaults decide, through the decoder and
 // the rules of a running relay. Nothing here writes, and the payloads of a sample stay in PostgreSQL.
 //
-// It also tells from the catalog whether the application may rely on a table's old rows (keys.go).
+// It also tells from the catalog whether the application may rely on a table's old rows (keys.go), and compares
+// the messages of the job that relay replaces with their rows (predecessor.go).
 //
 // # Tests
 //
@@ -41,6 +42,8 @@ type Report struct {
 
 	setup func(outbox.Layout) string // Setup without the flags of a proposal
 	entry string                     // the command that examines the partition for new rows; "" if none is proposed
+
+	samples []*sample // one for each table
 }
 
 // Proposes reports whether a finding's fix is one of the report's commands for another layout or table.
@@ -72,6 +75,7 @@ func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, seen servers.
 		samples[i] = newSample(ctx, conn, t, max(fewestPages, samplePages/len(tables)))
 		trials[i] = samples[i].try(ctx, cfg.Layout)
 	}
+	r.samples = samples
 	worst := worstSample(samples, trials)
 	// Another mapping changes all messages. It is proposed for a first set-up, or if most rows fail and the stream has
 	// no event of this slot. Where events have been delivered, odd rows are no reason for it.

@@ -193,12 +193,17 @@ func (s *sample) try(ctx context.Context, l outbox.Layout) (result trial) {
 // decode visits each row of a query with the reason why it cannot be stored, or nil. It applies all rules but the limit
 // on a message's size, which no layout can change.
 func decode(ctx context.Context, tx pgx.Tx, t *slot.Table, l outbox.Layout, query string, visit func(*outbox.PoisonError)) error {
-	l = with(l, outbox.ColumnPayload, l.Column(outbox.ColumnID)) // so that no payload is transferred
-	table := rowset.Table{Config: slot.Config{Table: t.Name, Layout: l}, Catalog: t}
-	return table.Decode(ctx, tx, query, func(ev *outbox.Event) {
+	return decodeEvents(ctx, tx, t, l, query, func(ev *outbox.Event) {
 		poison, _ := errors.AsType[*outbox.PoisonError](ev.Check(outbox.Limits{}))
 		visit(poison)
 	})
+}
+
+// decodeEvents visits the event of each row of a query, without its real payload.
+func decodeEvents(ctx context.Context, tx pgx.Tx, t *slot.Table, l outbox.Layout, query string, visit func(*outbox.Event)) error {
+	l = with(l, outbox.ColumnPayload, l.Column(outbox.ColumnID)) // so that no payload is transferred
+	table := rowset.Table{Config: slot.Config{Table: t.Name, Layout: l}, Catalog: t}
+	return table.Decode(ctx, tx, query, visit)
 }
 
 func identifier(name string) string { return pgx.Identifier{name}.Sanitize() }
