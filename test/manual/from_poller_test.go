@@ -22,7 +22,6 @@ import (
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/fixture"
 	"github.com/relay/relay/test/harness"
-	"github.com/relay/relay/test/reference"
 )
 
 // A relay takes over from a polling job, and the job from the relay, by the commands of docs/from-a-poller.md.
@@ -222,25 +221,14 @@ func TestFromPoller_RollbackWithNotedIDs(t *testing.T) {
 			PRIMARY KEY (id, status)) PARTITION BY LIST (status);
 		CREATE TABLE outbox_pending PARTITION OF outbox FOR VALUES IN ('pending');
 		CREATE TABLE outbox_done PARTITION OF outbox FOR VALUES IN ('sent')`
-	steps := section(t, reference.ManualPage(t, "from-a-poller.md"), "Roll back")
-	quoted := func(beginning string) string {
-		t.Helper()
-		match := regexp.MustCompile("`(" + beginning + "[^`]*)`").FindStringSubmatch(steps)
-		if match == nil {
-			t.Fatalf("the steps quote no %s", beginning)
-		}
-		return match[1]
-	}
-	commands := pageCommands(t, "## Roll back")
-	update, verify, dropSlot := psqlLine.ReplaceAllString(commands[0], "$1"), commands[1], commands[2]
-	note := quoted("CREATE TABLE")
-	for _, c := range []struct{ name, table, retire, unsent string }{
-		{"the job deletes its rows", classicTable, quoted("DELETE FROM"), "true"},
-		{"the status is a partition key", byStatus, update + " " + quoted("AND id"), "status <> 'sent'"},
+	for _, c := range []struct{ name, table, unsent string }{
+		{"the job deletes its rows", classicTable, "true"},
+		{"the status is a partition key", byStatus, "status <> 'sent'"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			sandbox.Long(t)
+			steps := pageCommands(t, "### If "+c.name)
 			n := newJobUser(t, c.table)
 			n.Write(1)
 			followStep(n, `relay repair --where "`+c.unsent+`"`+jobFlags)
@@ -248,12 +236,12 @@ func TestFromPoller_RollbackWithNotedIDs(t *testing.T) {
 			defer stopRelay()
 			n.Write(2)
 			n.WaitConfirmed()
-			followStep(n, note, verify)
+			followStep(n, steps[:2]...)
 			n.Write(3)
 			n.WaitConfirmed()
 			stopRelay()
 			n.Write(4)
-			followStep(n, c.retire, dropSlot)
+			followStep(n, steps[2:]...)
 
 			n.ExpectIDs([]string{n.ID(1), n.ID(2), n.ID(3)})
 			left := numbers(n, c.unsent)
