@@ -29,6 +29,7 @@ const (
 	ownReadFloor
 	ownFindStart
 	ownReplaceTable
+	ownRecordStart
 	ownCopyIDs
 	ownCheckStart
 	ownSchema
@@ -39,6 +40,7 @@ const (
 type ownConsumer struct {
 	*fixture.Scene
 	shell    *terminal
+	name     string // of the JetStream consumer
 	blocks   []string
 	pool     *pgxpool.Pool
 	consumer jetstream.Consumer
@@ -50,6 +52,7 @@ type ownConsumer struct {
 func newOwnConsumer(t *testing.T, idPrefix string) *ownConsumer {
 	t.Helper()
 	o := &ownConsumer{Scene: fixture.SceneOf(t, harness.New(t, harness.Config{})), shell: newTerminal(t), idPrefix: idPrefix}
+	o.name = "shipping"
 	if idPrefix != "" {
 		o.unacked = make(chan jetstream.Msg, 1)
 	}
@@ -145,7 +148,7 @@ func (o *ownConsumer) info() *jetstream.ConsumerInfo {
 
 func (o *ownConsumer) service(databaseURL string) inbox.Service {
 	return inbox.Service{
-		Name: "shipping", Stream: o.StreamName, DatabaseURL: databaseURL, NATSURL: o.NC.ConnectedUrl(),
+		Name: o.name, Stream: o.StreamName, DatabaseURL: databaseURL, NATSURL: o.NC.ConnectedUrl(),
 		Config:            inbox.Config{Log: sandbox.Logger(o.T)},
 		ConfigureConsumer: func(c *jetstream.ConsumerConfig) { c.DeliverPolicy = jetstream.DeliverNewPolicy },
 		Handle: func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
@@ -162,10 +165,10 @@ func (o *ownConsumer) serve(databaseURL string) (stop func()) {
 // paste runs blocks of the page. The command nats prints the server's present answer about the consumer.
 func (o *ownConsumer) paste(blocks ...string) string {
 	o.T.Helper()
-	answer, err := o.NC.RequestWithContext(o.T.Context(), "$JS.API.CONSUMER.INFO."+o.StreamName+".shipping", nil)
+	answer, err := o.NC.RequestWithContext(o.T.Context(), "$JS.API.CONSUMER.INFO."+o.StreamName+"."+o.name, nil)
 	o.Must(err)
 	o.shell.writeFile("info.json", string(answer.Data))
-	return o.shell.paste(append([]string{"nats() { cat info.json; }", o.blocks[ownNames]}, blocks...)...)
+	return o.shell.paste(append([]string{"nats() { cat info.json; }", o.blocks[ownNames], "name=" + o.name}, blocks...)...)
 }
 
 // The producer writes throughout. With equal ids, the old consumer stops with effects that it has not acked. With other
@@ -224,16 +227,17 @@ func (o *ownConsumer) migrate(stopOld func()) (start string) {
 		o.T.Fatalf("the first step says that the ids differ: %t", differ)
 	}
 	if differ {
-		o.drain(stopOld)
+		o.drain()
 	} else {
 		o.acksLost.Store(true)
 		o.awaitMore("effects")
-		stopOld()
 	}
+	floor := o.readFloor()
+	stopOld()
 	o.awaitMore("outbox")
 	// On a cluster, the start can be the time of acked messages, too.
 	const sameBatch = `start=$(relay tail --since $((floor > 3 ? floor - 3 : 1)) --limit 1 --json | jq -r .stored_at)`
-	o.paste(o.blocks[ownReadFloor], o.blocks[ownFindStart], sameBatch, o.blocks[ownReplaceTable])
+	o.paste(floor, o.blocks[ownFindStart], sameBatch, o.blocks[ownReplaceTable], o.blocks[ownRecordStart])
 	if differ { // as with a long history, the first messages are not among the acked ones that the step has recorded
 		o.Exec(`DELETE FROM processed_events WHERE event_id = ANY ($1)`, o.IDs()[:10])
 	} else {
@@ -243,8 +247,18 @@ func (o *ownConsumer) migrate(stopOld func()) (start string) {
 	return o.Text(`SELECT history ->> 'start' FROM inbox_consumers`)
 }
 
-// drain pauses the old consumer, and stops it when no message waits for its ack.
-func (o *ownConsumer) drain(stopOld func()) {
+// readFloor pastes the step before the stop, and returns the line that gives a later shell its result.
+func (o *ownConsumer) readFloor() string {
+	o.T.Helper()
+	printed := o.paste(o.blocks[ownReadFloor], `echo "floor=$floor"`)
+	if !strings.HasPrefix(printed, "floor=") {
+		o.T.Fatalf("the step lists messages without an id:\n%s", printed)
+	}
+	return printed
+}
+
+// drain pauses the old consumer, and waits until no message waits for its ack.
+func (o *ownConsumer) drain() {
 	o.T.Helper()
 	pending := func(n int) {
 		sandbox.WaitFor(o.T, harness.Limit, "the acks arrive", func() (bool, error) { return o.info().NumAckPending == n, nil })
@@ -252,7 +266,6 @@ func (o *ownConsumer) drain(stopOld func()) {
 	_, err := o.JS.PauseConsumer(o.T.Context(), o.StreamName, "shipping", time.Now().Add(24*time.Hour))
 	o.Must(err)
 	pending(1)
-	stopOld()
 	o.Must((<-o.unacked).NakWithDelay(time.Millisecond))
 	pending(0)
 }
