@@ -2,9 +2,6 @@
 version: 2
 project_name: relay
 
-before:
-  hooks: [sh clients/build.sh]
-
 builds:
   # As in the Dockerfile; test/compose compares the two.
   - env: [CGO_ENABLED=0]

@@ -36,6 +36,7 @@ jobs:
       - uses: ./.github/actions/go
         with:
           cache: "false"
+      - run: sh clients/build.sh
       - run: go run "$GORELEASER" release --snapshot --skip=sbom,sign
       - run: dist/relay_linux_amd64_v1/relay version | grep SNAPSHOT
       - run: for archive in dist/*.tar.gz; do tar -tzf "$archive" LICENSE THIRD_PARTY_NOTICES; done
@@ -59,6 +60,7 @@ jobs:
         with:
           cache: "false"
       - run: go install "$GORELEASER" && go install "$SYFT" && go install "$COSIGN"
+      - run: sh clients/build.sh
       # Before the release, which names the image.
       - name: image
         env:

@@ -1,6 +1,6 @@
 """An idempotent FastStream consumer of relay's events.
 
-pip install "faststream[nats]" "nats-py>=2.15" "psycopg[binary]" psycopg-pool
+pip install "faststream[nats]" "nats-py>=2.17" "psycopg[binary]" psycopg-pool
 DATABASE_URL=postgres://... NATS_URL=nats://... python shipping_faststream.py
 
 NATS_URL can list several servers, each as tls://USER:PASSWORD@HOST. NATS_CA names the certificate of a private authority.

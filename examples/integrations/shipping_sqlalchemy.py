@@ -33,6 +33,11 @@ class Borrowed:
     def add_notice_handler(self, _: object) -> None: ...  # the connection would keep one for each event
 
 
+class HandlerSession(AsyncSession):
+    async def rollback(self) -> None:
+        raise RuntimeError("a rollback would drop the handler's earlier writes, too: use begin_nested")
+
+
 async def borrow() -> Borrowed:
     return Borrowed(current_tx.get())
 
@@ -43,9 +48,9 @@ engine = create_async_engine("postgresql+psycopg://", async_creator=borrow, pool
 
 @asynccontextmanager
 async def session_on(tx: AsyncConnection) -> AsyncIterator[AsyncSession]:
-    """Open a session inside a handler's transaction. Its commit and rollback only concern a savepoint."""
+    """Open a session inside a handler's transaction. A call that lacks its await writes nothing, and fails nothing."""
     current_tx.set(tx)
-    async with engine.begin() as connection, AsyncSession(connection, join_transaction_mode="create_savepoint") as session:
+    async with engine.begin() as connection, HandlerSession(connection, join_transaction_mode="create_savepoint") as session:
         yield session
         await session.commit()  # without it, the event would be acked and have no effect
 

@@ -31,7 +31,7 @@ func TestShippingRefusesAnOldPythonClient(t *testing.T) {
 	check(t, os.WriteFile(filepath.Join(metadata, "METADATA"), []byte("Name: nats-py\nVersion: 2.14.0\n"), 0o600))
 	service := programs.start(t, "PYTHONPATH="+packages, "NATS_URL="+sandbox.JetStream(t).URL(), "DATABASE_URL="+sandbox.Database(t))
 	sandbox.WaitFor(t, harness.Limit, "the service names the version that it needs", func() (bool, error) {
-		return strings.Contains(service.Tail(), "install 2.15 or later"), nil
+		return strings.Contains(service.Tail(), "install 2.17 or later"), nil
 	})
 	if code, err := service.Wait(t.Context()); code == 0 || err != nil {
 		t.Errorf("it ends with exit code %d, %v", code, err)

@@ -1,6 +1,6 @@
 // A consumer of relay's events in TypeScript. docs/python-typescript.md explains it, and how to install relay-inbox.
 //
-//     DATABASE_URL='postgres://db1/... postgres://db2/...' NATS_URL=nats://n1,nats://n2,nats://n3 node shipping.mts
+//     DATABASE_URL=postgres://db1,db2/... NATS_URL=nats://n1,nats://n2,nats://n3 node shipping.mts
 //
 // Node.js runs TypeScript from 22.18 on; for an older one, tsc makes JavaScript of it.
 //
@@ -52,9 +52,9 @@ await serve({
 });
 
 // createShipments stands in for a migration, so that the example runs on an empty database. Your service does not need it.
-// It returns false if no host is ready. pg alone takes only one host in a URL.
+// It returns false if no host is ready.
 async function createShipments(): Promise<boolean> {
-  for (const connectionString of DATABASE_URL.split(" ")) {
+  for (const connectionString of DATABASE_URL.split(" ").flatMap(urlForEachHost)) {
     const db = new pg.Client({ connectionString, connectionTimeoutMillis: 3000 });
     db.on("error", () => {}); // would end the program; the next query fails instead
     try {
@@ -72,4 +72,10 @@ async function createShipments(): Promise<boolean> {
     }
   }
   return false;
+}
+
+// pg alone takes only one host in a URL.
+function urlForEachHost(url: string): string[] {
+  const [, before = url, hosts = "", after = ""] = /^(\w+:\/\/(?:[^/]*@)?)([^/?]*)(.*)/.exec(url) ?? [];
+  return hosts.split(",").map((host) => before + host + after);
 }

@@ -76,6 +76,10 @@ def create_shipments() -> None:
             time.sleep(1)
         except (psycopg.errors.InsufficientPrivilege, psycopg.errors.InvalidSchemaName, FileNotFoundError) as err:
             raise SystemExit(f"missing tables: shipments; cannot create them from tables.sql: {err}") from err
+        except psycopg.ProgrammingError as err:
+            if err.sqlstate:
+                raise
+            return  # the URL is malformed, which serve says without quoting the password
 
 
 if __name__ == "__main__":

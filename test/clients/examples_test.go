@@ -2,6 +2,7 @@ package clients
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/nats-io/nats.go"
@@ -54,6 +55,7 @@ func TestCopyOfAnExampleSwitchesToThePackage(t *testing.T) {
 			s.Exec(`ALTER TABLE shipments DROP CONSTRAINT closed`)
 
 			s.service = example(t, releases.WorkingTree)
+			s.Database = strings.Replace(s.Database, "@", "@"+s.PGProxy.Addr()+",", 1) // the checklist's list of hosts
 			start("new")
 			sandbox.WaitFor(t, harness.Limit, "the versions take turns", func() (bool, error) {
 				place()

@@ -88,6 +88,25 @@ func asynchronousCommits(s *site) {
 	s.expectEffects("first", "acked", "last")
 }
 
+// A commit waits for a synchronous standby when Ctrl-C ends the service. If that cancelled the wait, another replica
+// would see the claim, and ack an event that a failover loses.
+func interruptedCommit(s *site) {
+	pg := harness.OwnPostgres(s.T, nil)
+	s.useDatabase(pg.URL("postgres"))
+	s.Exec(ownTables)
+	s.publish("first")
+	replica := s.replica()
+	s.expectEffects("first")
+	s.Must(pg.Set(s.T.Context(), "synchronous_standby_names", "absent"))
+	s.Await(`current_setting('synchronous_standby_names') = 'absent'`)
+	s.Exec(`CHECKPOINT`) // the checkpointer tells the sessions of that setting
+	s.publish("in doubt")
+	s.Await(`EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')`)
+	s.Must(replica.Signal(syscall.SIGINT))
+	s.exitCode(replica)
+	s.expectRows(`SELECT event_id FROM processed_events`, "first")
+}
+
 // An outage is no failure of the event, and its deliveries do not rise meanwhile.
 func readOnlyDatabase(s *site) {
 	consumer := s.impatientConsumer()

@@ -49,6 +49,9 @@ func mistakes(s *site) {
 		"fails at the commit":   "deferred_id_key",
 		"forgets an await":      "await each of them",
 		"fails beside a task":   "division by zero",
+
+		"forgets an await and fails":       "no such customer",
+		"forgets the await of a bad value": "statement",
 	}
 	failing := slices.Sorted(maps.Keys(reasons))
 	harmless := []string{"leaves a task", "wakes the tasks", "uses a savepoint"}

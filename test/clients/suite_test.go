@@ -71,6 +71,7 @@ func runSuite(t *testing.T, service program) {
 		"read-only database":         readOnlyDatabase,
 		"failover":                   failover,
 		"deleted consumer":           deletedConsumer,
+		"interrupted commit":         interruptedCommit,
 		"stop":                       stopFinishesTheEvent,
 		"stop without servers":       stopWithoutServers,
 		"new subject":                newSubject,

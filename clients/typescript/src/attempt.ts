@@ -6,6 +6,7 @@ import type { Config } from "./config.js";
 import { isAlive } from "./database.js";
 import { AttemptError, describe } from "./errors.js";
 import type { Handler, Message, Transaction } from "./message.js";
+import { tolerateUnhandled } from "./unhandled.js";
 
 type Outcome = { kind: "returned" } | { kind: "threw"; cause: unknown } | { kind: "late" };
 
@@ -18,6 +19,7 @@ export class Attempt {
   #queue: Promise<unknown> = Promise.resolve();
   #unfinished = 0; // statements
   #outage: unknown;
+  #unsent: unknown; // the error of a statement that has failed in pg, and so has not failed the transaction
 
   constructor(client: pg.Client, message: Message, config: Config) {
     this.#client = client;
@@ -62,6 +64,7 @@ export class Attempt {
     if (this.#unfinished > 0) {
       throw new AttemptError("the handler has returned before its statements had run: await each of them");
     }
+    if (this.#unsent) throw new AttemptError(`a statement has failed in pg: ${describe(this.#unsent)}`);
     const status = this.#client.getTransactionStatus();
     if (status === "E") {
       throw new AttemptError(
@@ -78,30 +81,23 @@ export class Attempt {
     this.#unfinished++;
     const sent = this.#queue.then(() => this.#send(...args));
     this.#queue = sent.catch(() => {});
-    const result = sent.finally(() => this.#finish());
-    result.catch(() => {}); // if nobody awaits it, the attempt fails and not the process
-    return result;
-  }
-
-  /** Once the handler has returned, nobody would catch an error, and Node.js would exit. So such a task never resumes. */
-  async #finish(): Promise<void> {
-    if (this.#outcome?.kind === "returned") {
-      const id = JSON.stringify(this.#message.id);
-      this.#config.log.error(`a statement of event ${id} has no effect, because its handler has not awaited it`);
-      await new Promise(() => {});
-    }
-    this.#unfinished--;
+    return sent.catch(tolerateUnhandled).finally(() => {
+      if (!this.#outcome) this.#unfinished--;
+    });
   }
 
   async #send(statement: string | pg.QueryConfig, values?: unknown[]): Promise<pg.QueryResult> {
     if (this.#outcome || this.#client.getTransactionStatus() === "I") {
-      throw new Error("the handler's transaction has ended, so the statement is refused");
+      const text = `this tx belongs to event ${JSON.stringify(this.#message.id)} and has ended, so the statement is refused`;
+      if (this.#outcome?.kind === "returned") this.#config.log.error(text); // nobody may await it
+      throw new Error(text);
     }
     try {
       return await this.#client.query(statement, values);
     } catch (err) {
       // This also refreshes the transaction's status, which pg learns only after it has reported the error.
       if (!(await isAlive(this.#client))) this.#outage = err;
+      else if (this.#client.getTransactionStatus() === "T") this.#unsent = err;
       throw err;
     }
   }

@@ -1,5 +1,6 @@
 // The service's connection to NATS.
 
+import { unescape as decode } from "node:querystring";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   connect,
@@ -41,16 +42,17 @@ function optionsOf(urls: string): NodeConnectionOptions {
   const options: NodeConnectionOptions = { servers, pingInterval: 3000, timeout: 2000, maxReconnectAttempts: -1 };
   for (const text of urls.split(",")) {
     const url = URL.parse(text.includes("://") ? text : `nats://${text.trim()}`);
-    if (!url?.host || !["nats:", "tls:"].includes(url.protocol)) {
+    const hasAddress = url?.host && !(url.pathname + url.search + url.hash).includes("@");
+    if (!hasAddress || !["nats:", "tls:"].includes(url.protocol)) {
       throw new TypeError("natsUrl: want nats://HOST:PORT, or several with commas; percent-encode a password");
     }
     servers.push(url.host);
     if (url.protocol === "tls:") options.tls = {};
     if (url.password) {
-      options.user = decodeURIComponent(url.username);
-      options.pass = decodeURIComponent(url.password);
+      options.user = decode(url.username);
+      options.pass = decode(url.password);
     } else if (url.username) {
-      options.token = decodeURIComponent(url.username);
+      options.token = decode(url.username);
     }
   }
   return options;

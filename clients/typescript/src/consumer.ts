@@ -86,7 +86,9 @@ export class Consumer {
   }
 
   async #request<T>(api: string, body = ""): Promise<T> {
-    const reply = await this.#nc.request(`$JS.API.${api}`, body, { timeout: 5000 });
+    const reply = await this.#nc.request(`$JS.API.${api}`, body, { timeout: 5000 }).catch((cause: unknown) => {
+      throw new Error(`NATS does not answer ${api}`, { cause });
+    });
     const answer = reply.json<T & { error?: ApiError }>();
     if (answer.error)
       throw new JetStreamApiError({ ...answer.error, description: `${api}: ${answer.error.description}` });

@@ -15,13 +15,19 @@ export class SetupError extends Error {
 /** The event or its handler is to blame, and not a server. Its cause is what the handler has thrown, if anything. */
 export class AttemptError extends Error {
   get permanent(): boolean {
-    return this.cause instanceof PermanentError;
+    return chainOf(this).some((err) => err instanceof PermanentError);
   }
 }
 
-/** Puts anything that can be thrown into words. An ORM has PostgreSQL's error as the cause of its own. */
+/** Returns an error and its causes. An ORM has PostgreSQL's error as the cause of its own. */
+export function chainOf(err: unknown): Error[] {
+  const chain: Error[] = [];
+  for (let link = err; link instanceof Error && !chain.includes(link); link = link.cause) chain.push(link);
+  return chain;
+}
+
+/** Puts anything that can be thrown into words, without nested objects such as the headers of a request. */
 export function describe(err: unknown): string {
-  if (!(err instanceof Error)) return inspect(err);
-  const causes: unknown[] = err instanceof AggregateError ? err.errors : [err.cause];
-  return [err, ...causes.filter((cause) => cause instanceof Error)].join(": ");
+  if (err instanceof AggregateError) return [err, ...err.errors.flatMap(chainOf)].join(": ");
+  return chainOf(err).join(": ") || inspect(err, { depth: 0 });
 }

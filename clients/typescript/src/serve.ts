@@ -1,6 +1,7 @@
 // The service's loop, from the first connection to the stop.
 
 import { setTimeout as sleep } from "node:timers/promises";
+import type { ConsumerInfo } from "@nats-io/jetstream";
 import type { NatsConnection } from "@nats-io/transport-node";
 import { closeBroker, connectBroker } from "./broker.js";
 import { type Config, configOf, type Service } from "./config.js";
@@ -39,16 +40,25 @@ async function run(config: Config, db: Database, nc: NatsConnection): Promise<vo
   const inbox = new Inbox(config, db);
   const pruner = new Pruner(config, db, consumer);
 
-  /** Checks both servers, and handles events until the next check. So nobody counts up deliveries during an outage. */
-  async function consume(): Promise<void> {
+  /** This asks both servers, and precedes the first fetch. So nobody counts up deliveries during an outage. */
+  async function check(): Promise<ConsumerInfo> {
     const info = await consumer.ensure(); // a fetch from a deleted consumer can look as if there were no message
     if (info.ack_floor.consumer_seq === 0) await inbox.register();
     while (!signal.aborted && (await inbox.retryDeadLetter())) {}
-    const nextCheck = performance.now() + CHECK_EVERY;
-    while (!signal.aborted && performance.now() < nextCheck) {
+    return info;
+  }
+
+  async function consume(info: ConsumerInfo): Promise<void> {
+    let checked = performance.now();
+    while (!signal.aborted) {
+      if (performance.now() - checked > CHECK_EVERY) {
+        await check();
+        checked = performance.now();
+      } else {
+        const delivery = await consumer.fetch(info);
+        if (delivery) await inbox.handle(delivery);
+      }
       await pruner.step();
-      const delivery = await consumer.fetch(info);
-      if (delivery) await inbox.handle(delivery);
     }
   }
 
@@ -58,7 +68,9 @@ async function run(config: Config, db: Database, nc: NatsConnection): Promise<vo
       // Only once: a table that is dropped later must not come back empty.
       if (!hasTables) await prepareTables(db, config.name);
       hasTables = true;
-      await consume();
+      const info = await check();
+      log.info(`the consumer ${JSON.stringify(config.name)} is ready`);
+      await consume(info);
     } catch (err) {
       if (err instanceof SetupError) throw err;
       if (nc.isClosed()) throw new Error("NATS has closed the connection", { cause: await nc.closed() });

@@ -5,6 +5,7 @@ import { type Handler, PermanentError, serve } from "relay-inbox";
 
 const { env } = process;
 const tasks = new EventEmitter();
+let leftover: Promise<unknown> | undefined;
 
 const handle: Handler = async (tx, message) => {
   const seen = `${message.subject} ${message.aggregateId} ${message.headers.Status}`;
@@ -35,12 +36,20 @@ const handle: Handler = async (tx, message) => {
       return [1, 2].forEach(async () => {
         await write();
       });
+    case "forgets an await and fails":
+      void write().then(write);
+      throw new Error("no such customer");
+    case "forgets the await of a bad value":
+      void tx.query("SELECT $1::jsonb", [{ amount: 1n }]);
+      return tx.query("SELECT 1");
     case "fails beside a task":
       return Promise.all([writeLater(), tx.query("SELECT 1/0")]);
     case "leaves a task":
-      return void writeLater();
+      leftover = writeLater();
+      return;
     case "wakes the tasks":
       tasks.emit("wake");
+      await Promise.allSettled([leftover]); // it may hold a lock of the service
       return tx.query("SELECT pg_sleep(0.1)");
     case "uses a savepoint":
       await tx.query("SAVEPOINT member");

@@ -15,7 +15,7 @@ from psycopg.rows import dict_row
 from relay_inbox import Message, PermanentError, serve
 
 INSERT = "INSERT INTO effects (id, seen) VALUES (%s, %s)"
-tasks: list[asyncio.Task[None]] = []
+tasks: list[asyncio.Task[Any]] = []
 next_event = asyncio.Event()
 
 
@@ -50,12 +50,20 @@ async def handle(tx: psycopg.AsyncConnection[Any], message: Message) -> None:
             await tx.execute("INSERT INTO deferred VALUES (1), (1)")
         case "forgets an await":
             _ = tx.execute(INSERT, values)
+        case "forgets an await and fails":
+            tasks.append(asyncio.ensure_future(tx.execute("SELECT pg_sleep(0.1)")))
+            await asyncio.sleep(0)
+            raise ValueError("no such customer")
+        case "forgets the await of a bad value":
+            _ = tx.execute(INSERT, (message.id, object()))
+            await tx.execute("SELECT 1")
         case "fails beside a task":
             await asyncio.gather(write_later(), tx.execute("SELECT 1/0"))
         case "leaves a task":
             tasks.append(asyncio.create_task(write_later()))
         case "wakes the tasks":
             next_event.set()
+            await asyncio.gather(*tasks, return_exceptions=True)
             await tx.execute("SELECT pg_sleep(0.1)")
         case "uses a savepoint":
             tx.row_factory = dict_row

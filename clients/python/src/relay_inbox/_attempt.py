@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import logging
 import time
 from collections.abc import Coroutine
 from contextvars import ContextVar
@@ -14,12 +15,16 @@ from psycopg.pq import TransactionStatus
 from ._errors import AttemptError, describe
 from ._message import Handler, Message
 
+log = logging.getLogger("relay_inbox")
+
 _CANCEL_SECONDS = 11  # psycopg takes up to ten to cancel a statement
 
 
 @dataclass
 class _Attempt:
+    event_id: str
     ended: bool = False
+    refused: bool = False  # a statement
     unfinished: int = 0  # statements
     waiting: asyncio.Task[Any] | None = None  # for PostgreSQL
 
@@ -62,17 +67,36 @@ class Connection(psycopg.AsyncConnection[Any]):
         if attempt is None:
             return await super().wait(*args, **kwargs)
         if attempt.ended or self.pgconn.transaction_status == TransactionStatus.IDLE:
-            raise psycopg.ProgrammingError("the handler's transaction has ended, so the statement is refused")
+            await _refuse(attempt)
         attempt.waiting = asyncio.current_task()
         try:
             return await super().wait(*args, **kwargs)
         finally:
             attempt.waiting = None
 
+    async def cancel_safe(self, *, timeout: float = 30) -> None:
+        """Cancel only a handler's statement when its task is cancelled.
+
+        A cancelled COMMIT stops waiting for the synchronous standby. Another replica would then ack the event as a
+        duplicate, and a failover would lose its effect.
+        """
+        if _current.get() is not None:
+            await super().cancel_safe(timeout=timeout)
+
+
+async def _refuse(attempt: _Attempt) -> None:
+    """Log the refusal, too, because nobody may await this task."""
+    text = f"this task belongs to event {attempt.event_id!r}, whose transaction has ended, so the statement is refused"
+    if not attempt.refused:
+        log.error(text)
+    attempt.refused = True
+    await asyncio.sleep(0)  # a loop that catches every error must not block the service
+    raise psycopg.ProgrammingError(text)
+
 
 async def call_handler(tx: Connection, handler: Handler, message: Message, timeout: float) -> None:
     """Return if the transaction may commit. Otherwise close the connection, and raise AttemptError or an outage."""
-    attempt = _Attempt()
+    attempt = _Attempt(message.id)
 
     async def call() -> None:
         _current.set(attempt)
@@ -108,8 +132,10 @@ def _judge(tx: Connection, attempt: _Attempt, task: asyncio.Task[None]) -> None:
         raise psycopg.OperationalError(f"the connection has broken during the handler: {err}")
     if err is not None:
         raise AttemptError(describe(err)) from err
-    if attempt.unfinished or tx.lock.locked():
+    if attempt.unfinished:
         raise AttemptError("the handler has returned before its statements had run: await each of them")
+    if tx.lock.locked():
+        raise AttemptError("the handler has left a stream or a COPY open: read it to its end, or close it")
     if tx.pgconn.transaction_status == TransactionStatus.INERROR:
         raise AttemptError(
             "a statement has failed, and the handler has caught its error: use ON CONFLICT or a savepoint"

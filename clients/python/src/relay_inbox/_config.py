@@ -68,7 +68,9 @@ def _check_handlers(handlers: object) -> None:
         if "{partition" in subject:
             raise ValueError(f"handlers: only Go fills in the partition of {subject!r}: write * in its place")
         if not _is_handler(handler):
-            raise ValueError(f"handlers: that of {subject!r} must be an async function of (tx, message)")
+            raise ValueError(
+                f"handlers: that of {subject!r} must be an async def of (tx, message), or a functools.partial"
+            )
     for one, other in itertools.combinations(handlers, 2):
         if overlap(one, other):
             raise ValueError(f"handlers: {one!r} and {other!r} overlap, but an event can have only one handler")
@@ -105,7 +107,7 @@ def nats_parameters(urls: object) -> dict[str, Any]:
     for text in map(str.strip, urls.split(",")):
         try:
             url = urlsplit(text if "://" in text else f"nats://{text}")
-            has_address = url.hostname and url.port != 0
+            has_address = url.hostname and url.port != 0 and "@" not in url.path + url.query + url.fragment
         except ValueError:
             raise malformed from None
         if not has_address or url.scheme not in ("nats", "tls", "ws", "wss"):

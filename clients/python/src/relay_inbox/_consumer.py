@@ -85,7 +85,10 @@ class Consumer:
         return info
 
     async def _request(self, api: str, body: bytes = b"") -> Any:
-        reply = await self._nc.request(f"$JS.API.{api}", body, timeout=5)
+        try:
+            reply = await self._nc.request(f"$JS.API.{api}", body, timeout=5)
+        except nats.errors.TimeoutError as err:
+            raise nats.errors.Error(f"NATS does not answer {api}: it is away, or refuses this stream and name") from err
         answer = json.loads(reply.data)
         if error := answer.get("error"):
             raise APIError(error.get("code"), f"{api}: {error.get('description')}", error.get("err_code"))

@@ -21,13 +21,15 @@ class AttemptError(Exception):
 
     @property
     def permanent(self) -> bool:
-        return _is_permanent(self.__cause__)
+        return any(isinstance(err, PermanentError) for err in _ungrouped(self.__cause__))
 
 
-def _is_permanent(err: BaseException | None) -> bool:
-    grouped = getattr(err, "exceptions", None)  # a TaskGroup wraps the errors of its tasks
-    return isinstance(err, PermanentError) or (isinstance(grouped, tuple) and any(map(_is_permanent, grouped)))
+def _ungrouped(err: BaseException | None) -> list[BaseException | None]:
+    group = getattr(err, "exceptions", None)  # a TaskGroup wraps the errors of its tasks
+    if not isinstance(group, tuple):
+        return [err]
+    return [inner for member in group for inner in _ungrouped(member)]
 
 
 def describe(err: BaseException) -> str:
-    return f"{type(err).__name__}: {err}"
+    return "; ".join(f"{type(inner).__name__}: {inner}" for inner in _ungrouped(err))

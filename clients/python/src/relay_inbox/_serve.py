@@ -52,7 +52,7 @@ async def serve(
         start_time: A fixed time. Earlier events have no effect.
         prune_older_than: The age at which the ids of handled events are deleted. None: never.
         nats_options: Further arguments of nats.connect, such as user, password and tls.
-        stop: Once it is set, serve finishes the event in flight and returns. A cancellation rolls that event back.
+        stop: Once it is set, serve finishes the event in flight and returns. After a cancellation it comes again.
 
     Raises:
         TypeError, ValueError: An argument is wrong.
@@ -80,10 +80,10 @@ async def serve(
 
 
 def _check_client() -> None:
-    """pip lets another package downgrade the client. An event without its id could then take effect twice."""
+    """pip lets another package downgrade the client. pyproject.toml says what an old one does."""
     installed = version("nats-py")
-    if [int(part) for part in installed.split(".")[:2]] < [2, 15]:
-        raise SetupError(f"nats-py {installed} cannot read a header that is not ASCII: install 2.15 or later")
+    if [int(part) for part in installed.split(".")[:2]] < [2, 17]:
+        raise SetupError(f"nats-py {installed} is too old: install 2.17 or later")
 
 
 async def _log_nats_error(err: Exception) -> None:
@@ -113,6 +113,8 @@ async def _run(config: Config, db: Database, nc: Client, stop: asyncio.Event) ->
             if not has_tables:  # only once: a table that is dropped later must not come back empty
                 await prepare_tables(db, config.name)
                 has_tables = True
+            await _check(inbox, consumer, stop)
+            log.info("the consumer %r is ready", config.name)
             await _consume(inbox, consumer, pruner, stop)
         except (AttemptError, *OUTAGES) as err:  # the first: PostgreSQL has refused to commit a dead letter
             if nc.is_closed:
@@ -122,16 +124,22 @@ async def _run(config: Config, db: Database, nc: Client, stop: asyncio.Event) ->
             await asyncio.sleep(1)
 
 
-async def _consume(inbox: Inbox, consumer: Consumer, pruner: Pruner | None, stop: asyncio.Event) -> None:
-    """Check both servers, and handle events until the next check. So nobody counts up deliveries during an outage."""
+async def _check(inbox: Inbox, consumer: Consumer, stop: asyncio.Event) -> None:
+    """This asks both servers, and precedes the first fetch. So nobody counts up deliveries during an outage."""
     info = await consumer.ensure()  # a fetch from a deleted consumer can look as if there were no message
     if info["ack_floor"]["consumer_seq"] == 0:
         await inbox.register()
     while not stop.is_set() and await inbox.retry_dead_letter():
         pass
-    next_check = time.monotonic() + _CHECK_EVERY_SECONDS
-    while not stop.is_set() and time.monotonic() < next_check:
+
+
+async def _consume(inbox: Inbox, consumer: Consumer, pruner: Pruner | None, stop: asyncio.Event) -> None:
+    checked = time.monotonic()
+    while not stop.is_set():
+        if time.monotonic() - checked > _CHECK_EVERY_SECONDS:
+            await _check(inbox, consumer, stop)
+            checked = time.monotonic()
+        elif delivery := await consumer.fetch():
+            await inbox.handle(delivery)
         if pruner:
             await pruner.step()
-        if delivery := await consumer.fetch():
-            await inbox.handle(delivery)

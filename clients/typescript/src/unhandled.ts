@@ -1,0 +1,18 @@
+// Node.js exits at a rejection that nobody handles. After a forgotten await, the error of a handler's statement is one,
+// and its event would end each replica instead of becoming a dead letter.
+
+import { chainOf } from "./errors.js";
+
+const statementErrors = new WeakSet<Error>();
+
+/** Throws the error of a handler's statement again, and keeps the process alive if nobody catches it. */
+export function tolerateUnhandled(err: unknown): never {
+  if (err instanceof Error) statementErrors.add(err);
+  if (!process.listeners("unhandledRejection").includes(onUnhandled)) process.on("unhandledRejection", onUnhandled);
+  throw err;
+}
+
+function onUnhandled(reason: unknown): void {
+  if (chainOf(reason).some((err) => statementErrors.has(err))) return;
+  if (process.listenerCount("unhandledRejection") === 1) throw reason; // as without this listener
+}
