@@ -102,7 +102,8 @@ func JudgePartitions(all []Consumer, subject string, level finding.Level) (l fin
 				"consumer %s is for %s partitions, but the subject %s has %d", c.Name, human.Printable(madeFor), subject, len(filters))
 		case c.cutOff:
 			reported[service] = true
-			l.Add(level, about, finding.ConsumerPartitions, "change its filter to fit relay's --subject, and see the runbook for the events that it has missed",
+			l.Add(level, about, finding.ConsumerPartitions, "change its filter to fit relay's --subject: "+
+				"nats consumer edit needs one --filter for each of its subjects; see the runbook for the events that it has missed",
 				"consumer %s gets no new events: its filter %s does not fit the subject %s", c.Name, human.Printable(strings.Join(c.Subjects(), ", ")), subject)
 		}
 	}

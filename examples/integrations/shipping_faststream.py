@@ -31,10 +31,16 @@ SUBJECT = "outbox.order.placed"
 # One message in flight keeps the order.
 CONSUMER = ConsumerConfig(name="shipping", durable_name="shipping", filter_subject=SUBJECT, max_ack_pending=1)
 
+
+class Connection(AsyncConnection):
+    async def cancel_safe(self, *, timeout: float = 30) -> None:
+        """Send no cancel request at a stop: a cancelled COMMIT no longer waits for the synchronous standby."""
+
+
 authority = os.environ.get("NATS_CA")
 security = BaseSecurity(ssl_context=ssl.create_default_context(cafile=authority)) if authority else None
 broker = NatsBroker(os.environ["NATS_URL"].split(","), security=security)
-pool = AsyncConnectionPool(os.environ["DATABASE_URL"], open=False, min_size=1)
+pool = AsyncConnectionPool(os.environ["DATABASE_URL"], connection_class=Connection, open=False, min_size=1)
 
 
 @asynccontextmanager

@@ -23,12 +23,19 @@ import (
 	"github.com/relay/relay/relaytest"
 )
 
-// consumeOrders stores the events of the orders 0 to n-1, and runs a service until it has recorded them all.
-func consumeOrders(t *testing.T, n int, service func(context.Context, jetstream.Consumer, pipeline.Config) error) *pgxpool.Pool {
+// serversWithNumberedOrders lets a test use short numbers as the ids of both events and orders.
+func serversWithNumberedOrders(t *testing.T) (*pgxpool.Pool, pipeline.Config) {
 	t.Helper()
 	db, config := servers(t)
 	_, err := db.Exec(t.Context(), `ALTER TABLE shipments ALTER order_id TYPE bigint USING NULL`)
 	check(t, err)
+	return db, config
+}
+
+// consumeOrders stores the events of the orders 0 to n-1, and runs a service until it has recorded them all.
+func consumeOrders(t *testing.T, n int, service func(context.Context, jetstream.Consumer, pipeline.Config) error) *pgxpool.Pool {
+	t.Helper()
+	db, config := serversWithNumberedOrders(t)
 	nc, err := nats.Connect(config.NATS.URL)
 	check(t, err)
 	defer nc.Close()
@@ -95,7 +102,7 @@ func TestGORMCommitsWithTheClaim(t *testing.T) {
 // Besides Run and Serve, these are the functions that take an inbox.DB.
 func TestSQLInboxWithEveryFunction(t *testing.T) {
 	ctx := t.Context()
-	db, config := servers(t)
+	db, config := serversWithNumberedOrders(t)
 	pool := openSQL(t, config.DatabaseURL)
 	defer pool.Close()
 	adapter := SQLInbox{pool}

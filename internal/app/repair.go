@@ -153,9 +153,10 @@ func (r *repair) sent(report *balance.Report) int {
 // agree keeps the plan in r.plan, prints it unless the output is JSON, and reports whether to carry it out: never in a
 // dry run, always with --yes, and otherwise if the operator confirms it.
 func (r *repair) agree(ctx context.Context, p balance.Plan) (bool, error) {
+	p.RenumberSQL = cmp.Or(p.RenumberSQL, p.Report.RenumberSQL) // the plan has none if new rows have taken all the ids
 	// RenumberSQL must run before the repair, since afterwards it would renumber delivered events. With --yes nobody
 	// has the time for that, so it is not shown.
-	if r.goesAhead() {
+	if r.yes && !r.DryRun {
 		p.RenumberSQL = ""
 	}
 	r.plan = p
@@ -274,19 +275,15 @@ func (r *repair) reissueText(p balance.Plan) string {
 	if p.AdvanceSQL != "" {
 		text = "  new rows can get the ids of rolled-back events, which would halt relay. First type this in psql:\n" + p.AdvanceSQL + "\n"
 	}
-	renumber := cmp.Or(p.RenumberSQL, p.Report.RenumberSQL)
-	if renumber == "" || r.goesAhead() {
+	if p.RenumberSQL == "" {
 		return text
 	}
-	text += "  before the repair, and never after it, give new ids to the rows that have reused one. Type this in psql:\n" + renumber + "\n"
+	text += "  before the repair, and never after it, give new ids to the rows that have reused one. Type this in psql:\n" + p.RenumberSQL + "\n"
 	if r.DryRun {
 		return text
 	}
 	return text + "  then answer no, and run relay repair again, or rolled-back events can go unreported\n"
 }
-
-// goesAhead reports whether the plan is carried out without a question.
-func (r *repair) goesAhead() bool { return r.yes && !r.DryRun }
 
 // sendingSteps says how many events a repair will send, and in which order.
 func sendingSteps(p balance.Plan, streamName string) []string {

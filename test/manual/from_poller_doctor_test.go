@@ -79,6 +79,7 @@ func TestFromPoller_DoctorComparesTheWholeMessage(t *testing.T) {
 		{"a numeric id", "", nil, "events.order.v1", "1", body, "job_subject", "--subject 'events.{topic}.v1'"},
 		{"a widened stream", "", widened, "events.order", "1", body, "job_subject", "--subject 'events.{topic}'"},
 		{"a subject from the code", " --column id=event_id", nil, "events.placed", uuid, body, "job_subject", ""},
+		{"a topic from the code", " --column id=event_id", nil, "events.m1.placed", uuid, body, "job_subject", ""},
 		{"the same number in another outbox", "", widened, "events.order", "1", `{"n":2}`, "", ""},
 		{"a transform", " --column id=event_id --subject '{subject}'", transforms, "events.a.b", uuid, body, "", ""},
 	} {

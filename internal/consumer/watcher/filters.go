@@ -1,6 +1,7 @@
 package watcher
 
 import (
+	"maps"
 	"time"
 
 	"github.com/relay/relay/internal/consumer/effects"
@@ -8,9 +9,13 @@ import (
 	"github.com/relay/relay/internal/text/wildcard"
 )
 
+// filterKept is how long the watcher remembers the filter of a JetStream consumer that is gone, and may be recreated.
+const filterKept = 24 * time.Hour
+
 // filterWatch is what the watcher remembers of the filter of one JetStream consumer.
 type filterWatch struct {
-	subjects []string // in the latest round
+	seen     time.Time // the latest round that had the consumer
+	subjects []string  // in that round
 	narrowed inboxrow.Narrowing
 }
 
@@ -29,22 +34,21 @@ func (w filterWatch) after(f effects.Filters, now time.Time) filterWatch {
 	if removed := wildcard.Uncovered(w.subjects, f.Present); len(removed) > 0 {
 		narrowed = inboxrow.Narrowing{At: now, Subjects: removed}
 	}
-	return filterWatch{subjects: f.Present, narrowed: narrowed}
+	return filterWatch{seen: now, subjects: f.Present, narrowed: narrowed}
 }
 
-// watchFilters compares each filter with that of the last round, and forgets the JetStream consumers that are gone.
+// watchFilters compares each filter with the last one that the watcher has seen under that name.
 func (s *streamWatch) watchFilters(l *look, now time.Time) {
-	filters := map[string]filterWatch{}
 	for _, b := range l.Consumers {
 		for durable, f := range b.Filters() {
 			before, known := s.filters[durable]
 			if !known {
 				before = beginFilterWatch(f)
 			}
-			filters[durable] = before.after(f, now)
+			s.filters[durable] = before.after(f, now)
 		}
 	}
-	s.filters = filters
+	maps.DeleteFunc(s.filters, func(_ string, w filterWatch) bool { return now.Sub(w.seen) > filterKept })
 }
 
 // lastNarrowing returns the last narrowing of any of a service's JetStream consumers.

@@ -68,3 +68,15 @@ func TestNarrowingBetweenTwoRounds(t *testing.T) {
 	s.register("billing", "*")
 	s.expect(gauges{narrowedGauge: narrowed})
 }
+
+func TestNarrowingByARecreatedConsumer(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.expect(gauges{narrowedGauge: 0})
+	s.check(s.js.DeleteConsumer(t.Context(), s.stream, "billing"))
+	s.expect(gauges{"missing_consumers": 1})
+	s.register("billing", "order")
+	if s.round()[narrowedGauge] == 0 {
+		t.Error("the watcher has forgotten the former filter")
+	}
+}

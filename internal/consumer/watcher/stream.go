@@ -35,7 +35,10 @@ type streamWatch struct {
 }
 
 func newStreamWatch(name string, d *database, b *broker) *streamWatch {
-	return &streamWatch{name: name, database: d, broker: b, services: map[string]*schedule.Service{}, sweepMoved: time.Now()}
+	return &streamWatch{
+		name: name, database: d, broker: b, sweepMoved: time.Now(),
+		services: map[string]*schedule.Service{}, filters: map[string]filterWatch{},
+	}
 }
 
 // round compares the due blocks, and then a part of the sweep. streams is the number of streams that share the round.

@@ -28,11 +28,8 @@ func (j *job) matchingLayout(ctx context.Context) outbox.Layout {
 // withSubject returns the layout with a template that yields the subjects of all the newest pairs, if there is one.
 func (j *job) withSubject(ctx context.Context, l outbox.Layout) outbox.Layout {
 	pairs := j.pairs[:min(len(j.pairs), enoughPairs)]
-	hasTopics := j.Column(l.Column(outbox.ColumnTopic)) != nil
 	for _, p := range pairs {
-		// A job may translate each topic in its code. Its last messages can then have one subject by chance.
-		ignoresTopics := hasTopics && len(p.template.Columns()) == 0
-		if p.template.String() == "" || ignoresTopics {
+		if p.template.String() == "" || j.ignoresTopics(p) {
 			continue
 		}
 		tried := l
@@ -46,6 +43,17 @@ func (j *job) withSubject(ctx context.Context, l outbox.Layout) outbox.Layout {
 		}
 	}
 	return l
+}
+
+// ignoresTopics reports whether the pair's template would give rows of different topics one subject. A job may translate
+// each topic in its code, and its last messages can then have one subject by chance.
+func (j *job) ignoresTopics(p *pair) bool {
+	topic := j.layout.Column(outbox.ColumnTopic)
+	if j.Column(topic) == nil || p.rowHasSubject() {
+		return false
+	}
+	columns := p.template.Columns()
+	return !slices.Contains(columns, topic) && !slices.Contains(columns, outbox.ColumnTopic)
 }
 
 // withBody returns the layout with the column that holds the pair's body, if there is one.

@@ -37,6 +37,12 @@ func (p *pair) hasPayload() bool { return len(p.event.Payload) > 0 }
 
 func (p *pair) otherSubject() bool { return !p.Renamed && p.Subject != p.event.Subject }
 
+// rowHasSubject reports whether one column holds the message's whole subject.
+func (p *pair) rowHasSubject() bool {
+	columns := p.template.Columns()
+	return len(columns) == 1 && p.template.String() == "{"+columns[0]+"}"
+}
+
 // certainty is how well a pair shows that the message was sent for the row.
 type certainty int
 
@@ -50,8 +56,7 @@ const (
 func (j *job) weigh(p *pair) certainty {
 	isOwnID := p.column == j.layout.Column(outbox.ColumnID)
 	columns := p.template.Columns()
-	rowHasSubject := len(columns) == 1 && p.template.String() == "{"+columns[0]+"}"
-	sameSubject := p.Subject == p.event.Subject || rowHasSubject
+	sameSubject := p.Subject == p.event.Subject || p.rowHasSubject()
 	switch {
 	case !isOwnID && !slices.Contains(j.unique, p.column) && !p.sameBody: // it may be of another row with that value
 		return unrelated
