@@ -44,14 +44,37 @@ func TestRunbookFindsTheHandledEventsOfARollback(t *testing.T) {
 	tail := "relay tail --json --since 1 --until 4 --stream " + s.StreamName + " --slot " + s.Slot
 	s.Must(os.WriteFile(filepath.Join(dir, "rolled-back.json"), []byte(s.PasteTail(tail)), 0o600))
 	_, steps, _ := strings.Cut(reference.ManualPage(t, "runbook.md"), "### Events rolled back")
-	steps, _, _ = strings.Cut(strings.ReplaceAll(steps, "\n     ", "\n"), "\n### ")
 	script := "export CONSUMER_DATABASE_URL='" + s.Database + "'\n"
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(steps, -1) {
-		script += block[1]
-	}
+	script += reference.BlockWith(t, steps, "> rolled-back.ids") + "\n" + reference.BlockWith(t, steps, "psql")
 	states := regexp.MustCompile(`(?m)^ (\S+) +\| ([\w ]+)$`).FindAllString(harness.Execute(t, dir, "sh", "-ec", script), -1)
 	want := []string{" " + fixture.EventID(1) + " | handled", " " + fixture.EventID(2) + " | dead", " " + fixture.EventID(3) + " | discarded"}
 	if !slices.Equal(states, want) {
 		t.Errorf("the states are %q, want %q", states, want)
+	}
+}
+
+// The list for a reissued key has its live events, and neither its rolled-back ones nor those of a similar key.
+func TestRunbookListsTheLiveEventsOfAReissuedKey(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	if _, err := exec.LookPath("jq"); err != nil {
+		t.Skip(err)
+	}
+	s := fixture.NewScene(t, harness.Config{})
+	for i, key := range []any{"order-7", "order-7", "order-70", nil, "order-7"} {
+		s.Exec(`INSERT INTO outbox (id, aggregate_id, topic, payload) VALUES ($1, $2, 'a', '{}')`, fixture.EventID(i), key)
+	}
+	s.Run()
+	dir := t.TempDir()
+	tail, filter, _ := strings.Cut(reference.BlockWith(t, reference.ManualPage(t, "runbook.md"), "reissued.keys"), "|")
+	tail = strings.Replace(tail, "${SINCE:?}", "1", 1) + "--stream " + s.StreamName + " --slot " + s.Slot
+	for name, text := range map[string]string{
+		"events": s.PasteTail(tail), "reissued.keys": "order-7\r\n", "rolled-back.ids": fixture.EventID(0) + "\n",
+	} {
+		s.Must(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	listed := harness.Execute(t, dir, "sh", "-ec", "cat events |"+filter+"; cat again.ids")
+	if want := []string{fixture.EventID(1), fixture.EventID(4)}; !slices.Equal(strings.Fields(listed), want) {
+		t.Errorf("again.ids has %q, want %q", listed, want)
 	}
 }

@@ -24,7 +24,7 @@ func (s *ledgerScene) publishEach(letters string) {
 		m := nats.NewMsg(s.Stream)
 		if letter != 'f' {
 			m.Header.Set(outbox.HeaderMsgID, nats.NewInbox())
-			m.Header.Set(outbox.HeaderPosition, s.Slot.Slot+"@1 0/1 0")
+			m.Header.Set(outbox.HeaderPosition, s.ownPosition())
 		}
 		ack, err := s.js.PublishMsg(s.ctx, m)
 		s.must(err)
@@ -34,6 +34,11 @@ func (s *ledgerScene) publishEach(letters string) {
 			s.must(stream.DeleteMsg(s.ctx, ack.Sequence))
 		}
 	}
+}
+
+// ownPosition returns the header Relay-Position of a message of this slot and this cluster.
+func (s *ledgerScene) ownPosition() string {
+	return s.Slot.Slot + "@" + s.text(`SELECT system_identifier::text FROM pg_control_system()`) + " 0/1 0"
 }
 
 // accounted lists the sequences that the chunks without entries account for.

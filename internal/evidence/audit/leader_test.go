@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/evidence/ledger"
@@ -78,6 +79,27 @@ func (s *ledgerScene) beginTurn() *turn {
 	s.must(err)
 	s.must(s.follow(s.ctx, s.conn, s.nc, &now))
 	return &turn{Auditor: s.Auditor, conn: s.conn, nc: s.nc, now: &now, alive: func() {}}
+}
+
+// After a rollback at night, nothing changes between two passes.
+func TestOrphansGetASecondPassWithoutAChange(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newLeaderScene(t)
+	stream, err := s.js.Stream(s.ctx, s.Stream)
+	s.must(err)
+	s.must(stream.Purge(s.ctx))
+	header := nats.Header{outbox.HeaderMsgID: {rowID(1)}, outbox.HeaderPosition: {s.ownPosition()}}
+	_, err = s.js.PublishMsg(s.ctx, &nats.Msg{Subject: s.Stream + ".a", Header: header})
+	s.must(err)
+	pass := s.beginTurn()
+	s.position.Sequence = 0
+	for _, confirmed := range []bool{false, true} {
+		s.must(pass.recent(s.ctx))
+		if settled := s.settledFingerprint == pass.now.fingerprint(); settled != confirmed || s.snapshotDue != confirmed {
+			t.Errorf("no further pass is needed: %t; a snapshot is due: %t; want both %t", settled, s.snapshotDue, confirmed)
+		}
+	}
 }
 
 // A row that looks pending may turn out to be missing, so the audit must come back to it.
