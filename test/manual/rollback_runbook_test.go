@@ -67,7 +67,7 @@ func TestRunbookListsTheLiveEventsOfAReissuedKey(t *testing.T) {
 	s.Run()
 	dir := t.TempDir()
 	tail, filter, _ := strings.Cut(reference.BlockWith(t, reference.ManualPage(t, "runbook.md"), "reissued.keys"), "|")
-	tail = strings.Replace(tail, "${SINCE:?}", "1", 1) + "--stream " + s.StreamName + " --slot " + s.Slot
+	tail = strings.NewReplacer("${SLOT:?}", s.Slot, "${STREAM:?}", s.StreamName, "${SINCE:?}", "1", "${SUBJECTS:?}", ">").Replace(tail)
 	for name, text := range map[string]string{
 		"events": s.PasteTail(tail), "reissued.keys": "order-7\r\n", "rolled-back.ids": fixture.EventID(0) + "\n",
 	} {
