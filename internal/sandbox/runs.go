@@ -11,9 +11,9 @@ import (
 
 const (
 	runEnv   = "RELAY_TEST_RUN"
-	fullEnv  = "RELAY_TEST_FULL" // the same as RELAY_TEST_RUN=full
-	longEnv  = "RELAY_TEST_LONG" // likewise
-	racedEnv = "RELAY_CI_RACED"  // see [Raced]
+	fullEnv  = "RELAY_TEST_FULL"  // the same as RELAY_TEST_RUN=full
+	longEnv  = "RELAY_TEST_LONG"  // likewise
+	racedEnv = "RELAY_TEST_RACED" // see [Raced]
 )
 
 // run is a selection of tests. Each includes the one before.

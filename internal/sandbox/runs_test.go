@@ -70,8 +70,8 @@ func TestRunsIncludeTheirTests(t *testing.T) {
 		"RELAY_TEST_RUN=long": {"Long", "Raced"},
 		"RELAY_TEST_RUN=full": {"Long", "Raced", "Full"},
 
-		"RELAY_TEST_RUN=long RELAY_CI_RACED=later": {"Long"},
-		"RELAY_TEST_RUN=quick RELAY_CI_RACED=now":  {"Raced"},
+		"RELAY_TEST_RUN=long RELAY_TEST_RACED=later": {"Long"},
+		"RELAY_TEST_RUN=quick RELAY_TEST_RACED=now":  {"Raced"},
 	} {
 		setRun(t, settings)
 		for name, mark := range map[string]func(testing.TB){"Long": Long, "Raced": Raced, "Full": Full} {

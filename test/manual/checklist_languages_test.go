@@ -41,7 +41,6 @@ func (m *team) runExamples(consumer string, programs examplePrograms) {
 	consume := names + "\n" + command
 	produce := m.producerCommand(programs)
 
-	m.expectDistrust(names + "\nexport NATS_CA=" + m.postgresCA + "\n" + command)
 	m.expectMissing(produce, "orders")
 	m.expectMissing(consume, "shipments")
 	m.expectMissing(names+"\nCONSUMER_SCHEMA=misspelt\n"+command, "shipments")
@@ -50,6 +49,7 @@ func (m *team) runExamples(consumer string, programs examplePrograms) {
 	m.sql("administrator", "$CONSUMER_DATABASE", `SET search_path = "$CONSUMER_SCHEMA"; `+shipping.Tables+
 		`; GRANT `+m.quoted("SELECT")+` ON shipments TO "$CONSUMER_ROLE"`)
 
+	m.expectDistrust(names + "\nexport NATS_CA=" + m.postgresCA + "\n" + command)
 	m.launch(consume)
 	id := strings.TrimSpace(m.paste(produce))
 	m.awaitTrue("$CONSUMER_DATABASE", fmt.Sprintf(

@@ -16,7 +16,7 @@ import (
 
 const (
 	severalPage   = "several-services.md"
-	severalReadme = "../../examples/services/README.md"
+	severalReadme = "../examples/services/README.md"
 )
 
 // The lines of the page that start the five processes.
