@@ -14,14 +14,11 @@ import (
 	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/evidence/rowset"
 	"github.com/relay/relay/internal/postgres/state"
-	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
 
 // This file collects the facts for package healing, which has the rules.
-
-const hostTimeout = time.Second // after a failover the old primary is often silent
 
 // refuse returns an error if a rule applies.
 func refuse(f healing.Facts) error {
@@ -49,32 +46,6 @@ func asRefusal(err error) error {
 		return refuse(healing.Facts{Lacks: f.Text, LacksFix: cmp.Or(f.Fix, "relay doctor")})
 	}
 	return err
-}
-
-// findSecondPrimary returns another host of the URL that is a primary, too, or "" if there is none. A deposed
-// primary gets three times the timeout to be demoted.
-func (h *healer) findSecondPrimary(ctx context.Context) (address string, err error) {
-	own := reconcile.HistoryFacts(h.state.State, h.Slot)
-	began := time.Now()
-	patience := hostTimeout
-	for {
-		brief, cancel := context.WithTimeout(ctx, patience)
-		hosts, err := h.OtherHosts(brief, h.conn)
-		cancel()
-		secondPrimary := slices.IndexFunc(hosts, func(host servers.Host) bool {
-			return host.Writable && own.IsSecondPrimary(reconcile.HistoryFacts(host.State, h.Slot))
-		})
-		switch {
-		case err != nil || secondPrimary < 0:
-			return "", err
-		case time.Since(began) > 3*h.Timeout:
-			return hosts[secondPrimary].Address, nil
-		}
-		if err := servers.Pause(ctx, hostTimeout); err != nil {
-			return "", err
-		}
-		patience = h.Timeout // a primary that has answered once must not be missed because it is slow
-	}
 }
 
 // refusalFacts returns the facts about the events that the stream has had, and this database has not: whether they were

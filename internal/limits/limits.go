@@ -16,7 +16,8 @@ type Set struct {
 	// Connect bounds a connection to one host of PostgreSQL or NATS, and a consumer's ping of an idle connection to
 	// PostgreSQL. A connect_timeout in a database URL still applies.
 	Connect time.Duration
-	// Precedence is how long a silent host of a database URL keeps a later one from being chosen.
+	// Precedence is how long a silent host of a database URL keeps a later one from being chosen, and an automatic
+	// repair from beginning.
 	Precedence time.Duration
 	// Receipts bounds a write to the ledger, and the time for which that write holds back a confirmation.
 	Receipts time.Duration

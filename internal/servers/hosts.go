@@ -32,10 +32,16 @@ func unreached(err error) bool { return err != nil && !errors.As(err, new(*pgcon
 
 // Hosts inspects all hosts of the database URL at once, whatever its target_session_attrs, and returns them in its
 // order. A silent host delays the answer by the connect timeout, or until ctx ends.
-func (s Config) Hosts(ctx context.Context) ([]Host, error) { return s.hostsExcept(ctx, address{}) }
+func (s Config) Hosts(ctx context.Context) ([]Host, error) { return s.hostsExcept(ctx, ctx, address{}) }
 
 // OtherHosts is Hosts without the host of conn.
 func (s Config) OtherHosts(ctx context.Context, conn *pgx.Conn) ([]Host, error) {
+	return OtherHostsWithin(ctx, ctx, s, conn)
+}
+
+// OtherHostsWithin is [Config.OtherHosts] with a context of its own for the logins, so that a silent host is given up
+// sooner than a busy one.
+func OtherHostsWithin(ctx, login context.Context, s Config, conn *pgx.Conn) ([]Host, error) {
 	all, err := s.parsed()
 	if err != nil {
 		return nil, err
@@ -43,16 +49,16 @@ func (s Config) OtherHosts(ctx context.Context, conn *pgx.Conn) ([]Host, error) 
 	if len(addresses(all)) == 1 { // BeforeConnect may have given it another name
 		return nil, nil
 	}
-	return s.hostsExcept(ctx, addresses(conn.Config())[0])
+	return s.hostsExcept(ctx, login, addresses(conn.Config())[0])
 }
 
-func (s Config) hostsExcept(ctx context.Context, known address) ([]Host, error) {
+func (s Config) hostsExcept(ctx, login context.Context, known address) ([]Host, error) {
 	all, err := s.reparse(ctx)
 	if err != nil {
 		return nil, err
 	}
 	list := slices.DeleteFunc(addresses(all), func(at address) bool { return at == known })
-	return s.inspectHosts(ctx, ctx, all, list), nil
+	return s.inspectHosts(ctx, login, all, list), nil
 }
 
 // inspectHosts inspects the listed hosts at once. login limits the connecting, and ctx the whole, so that a silent host

@@ -76,6 +76,9 @@ func Inspected(s Config, conn *pgx.Conn, state slot.State) {
 
 // JudgeHosts warns of hosts that were found writable at the same time. It asks no server.
 func JudgeHosts(s Config) finding.List {
+	if s.Database == nil { // a Go program has set only the URL
+		return nil
+	}
 	v := s.survey(s.Database)
 	if v == nil {
 		return nil
