@@ -185,12 +185,12 @@ func (f *facts) needs(ctx context.Context, conn *pgx.Conn, s *ledger.Segment) (b
 	return f.hasRowIn(ctx, conn, s.Created)
 }
 
-// emptyAround returns a span of created_at in which no table has a row, for the header to note as forgotten when a
-// segment expires. It begins with the segment's span. To keep the header's list short, it widens that by the spans in
-// the list, newest first, until one would bring in a row. The result is empty if the segment's own span has a row, or
-// if the tables cannot be probed.
+// emptyAround returns a span of created_at for the header to note as forgotten when a segment expires. No table has a
+// row in it, except at times that are forgotten already. It begins with the segment's span. To keep the header's list
+// short, it widens that by the spans in the list, newest first, until a row lies in between. The result is empty if the
+// segment's own span has a row, or if the tables cannot be probed.
 func (f *facts) emptyAround(ctx context.Context, conn *pgx.Conn, s ledger.Segment) (empty ledger.Span, err error) {
-	if !f.probeable() {
+	if !f.probeable() || s.Created.Empty() {
 		return empty, nil
 	}
 	if has, err := f.hasRowIn(ctx, conn, s.Created); has || err != nil {
@@ -198,11 +198,11 @@ func (f *facts) emptyAround(ctx context.Context, conn *pgx.Conn, s ledger.Segmen
 	}
 	empty = s.Created
 	for _, forgotten := range slices.Backward(f.header.Forgotten) {
-		wider := empty.Union(forgotten)
-		if has, err := f.hasRowIn(ctx, conn, wider); has || err != nil {
+		// Only the gap is new. A probe of the forgotten span would pass the index entry of every row that awaits vacuum.
+		if has, err := f.hasRowIn(ctx, conn, empty.Between(forgotten)); has || err != nil {
 			return empty, err
 		}
-		empty = wider
+		empty = empty.Union(forgotten)
 	}
 	return empty, nil
 }
@@ -211,7 +211,7 @@ func (f *facts) emptyAround(ctx context.Context, conn *pgx.Conn, s ledger.Segmen
 func (f *facts) hasRowIn(ctx context.Context, conn *pgx.Conn, s ledger.Span) (has bool, err error) {
 	for i := 0; i < len(f.tables) && !s.Empty(); i++ {
 		t := &f.tables[i]
-		query := "SELECT EXISTS (SELECT FROM " + t.From.SQL() + " WHERE " + t.CreatedIn(s) + ")"
+		query := "SELECT EXISTS (SELECT FROM " + t.From.SQL() + " WHERE " + t.probeCondition(s) + ")"
 		err := conn.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&has)
 		if has || err != nil {
 			return has, err

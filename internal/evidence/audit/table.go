@@ -6,17 +6,19 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/internal/evidence/rowset"
 )
 
 // table is an outbox table with the ways in which its new rows can be found.
 type table struct {
 	rowset.Table
-	indexed bool // an index finds rows by created_at
+	indexed     bool // an index finds rows by created_at
+	splitByTime bool // see [rowset.Table.SplitByTime]
 }
 
-// inspectTable returns a table with its heaps, and with whether an index finds its rows by created_at. activity is a
-// text that changes when its rows do.
+// inspectTable returns a table with its heaps, and with how its rows are found by created_at. activity is a text
+// that changes when its rows do.
 func inspectTable(ctx context.Context, conn *pgx.Conn, of rowset.Table) (t table, activity string, err error) {
 	t.Table = of
 	if err := t.FindHeaps(ctx, conn); err != nil {
@@ -25,8 +27,20 @@ func inspectTable(ctx context.Context, conn *pgx.Conn, of rowset.Table) (t table
 	if t.indexed, err = t.TimeIndexed(ctx, conn); err != nil {
 		return t, "", err
 	}
+	if t.splitByTime, err = t.SplitByTime(ctx, conn); err != nil {
+		return t, "", err
+	}
 	activity, err = t.Activity(ctx, conn)
 	return t, activity, err
+}
+
+// probeCondition returns the SQL condition that finds a row in a span whose rows were probably deleted. With partitions
+// by time the planner must see the bounds, or the query would lock every partition.
+func (t *table) probeCondition(s ledger.Span) string {
+	if t.splitByTime {
+		return t.CreatedIn(s)
+	}
+	return t.CreatedInOpaque(s)
 }
 
 func (t *table) small() bool { return t.Blocks() <= rowset.SmallBlocks }

@@ -23,6 +23,14 @@ func (s Span) With(at int64) Span {
 // Union returns the smallest span that has both.
 func (s Span) Union(other Span) Span { return s.With(other.From).With(other.To) }
 
+// Between returns the times that separate two spans. It is empty if they touch, or if one of them is empty.
+func (s Span) Between(other Span) Span {
+	if s.Empty() || other.Empty() || s.Overlaps(other, 1) {
+		return Span{}
+	}
+	return Span{min(s.To, other.To) + 1, max(s.From, other.From) - 1}
+}
+
 // Has reports whether the span has a time.
 func (s Span) Has(at int64) bool { return at != 0 && s.From <= at && at <= s.To }
 

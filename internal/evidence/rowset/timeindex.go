@@ -47,6 +47,28 @@ func (t *Table) Indexed(ctx context.Context, conn *pgx.Conn, column string) (ind
 // CreatedIn returns an SQL condition on a table that is Timestamped.
 func (t *Table) CreatedIn(s ledger.Span) string { return Slice{From: s.From, To: s.To}.Filter(*t) }
 
+// CreatedInOpaque is CreatedIn for a finite span that is not empty, with bounds that the planner cannot see. To estimate
+// a condition on an old time, the planner looks up the oldest live row, and so passes the index entries of all rows
+// that retention has deleted since the last vacuum.
+func (t *Table) CreatedInOpaque(s ledger.Span) string {
+	return fmt.Sprintf("%s BETWEEN (SELECT %s) AND (SELECT %s)",
+		t.Column(outbox.ColumnCreatedAt), t.createdLiteral(s.From), t.createdLiteral(s.To))
+}
+
+// SplitByTime reports whether created_at is in a partition key, of the table or of any of its partitions.
+func (t *Table) SplitByTime(ctx context.Context, conn *pgx.Conn) (split bool, err error) {
+	if !t.Timestamped() || t.Catalog.Kind != "p" {
+		return false, nil
+	}
+	err = conn.QueryRow(ctx, treeSQL+`SELECT EXISTS (SELECT FROM tree JOIN pg_partitioned_table ON partrelid = relid
+		WHERE (SELECT attnum FROM pg_attribute WHERE attrelid = relid AND attname = $2::name) = ANY (partattrs))`,
+		pgx.QueryExecModeExec, t.From.SQL(), t.Layout.Column(outbox.ColumnCreatedAt)).Scan(&split)
+	if err != nil {
+		return false, fmt.Errorf("inspect the partition keys of %s: %w", t.From, err)
+	}
+	return split, nil
+}
+
 // MayBeSince returns an SQL condition that leaves out the rows which were certainly created before a time.
 func (t Table) MayBeSince(since time.Time) string {
 	switch {
