@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/evidence/rowset"
@@ -67,10 +66,6 @@ func (p *pruner) cutoff(t rowset.Table) int64 {
 	return cutoff
 }
 
-// indexAge is how long slices share a list of the ledger's segments. Each reads all chunks that are newer than the
-// list.
-const indexAge = 10 * time.Second
-
 // sliceGrowth enlarges the slices after one that needed the whole ledger, so that a pass reads that only a few times.
 const sliceGrowth = 4
 
@@ -80,20 +75,19 @@ func (p *pruner) walkSlices(ctx context.Context, tables []rowset.Table, cutoff i
 		return nil
 	}
 	size := rowset.SliceRows
-	var segments segmentList
+	var segments reconcile.LedgerIndex
 	walk := rowset.Walk{Rest: rowset.Slice{From: rowset.Earliest, To: cutoff - 1}}
 	for !walk.Done() {
 		slice, rest, err := p.next(ctx, walk, tables, size)
 		if err != nil {
 			return err
 		}
-		segments.forgetIfOld()
 		filter := func(t rowset.Table) string { return slice.Filter(t) + " AND " + p.old(t) }
-		compared, err := p.prune(ctx, reconcile.OldSlice(only(tables, filter), p.leftovers, segments.index))
+		compared, err := p.prune(ctx, reconcile.OldSlice(only(tables, filter), p.leftovers, segments))
 		if err != nil {
 			return err
 		}
-		segments.index = compared.index
+		segments = compared.index
 		if compared.lookedFurther {
 			size *= sliceGrowth
 		}
@@ -101,20 +95,6 @@ func (p *pruner) walkSlices(ctx context.Context, tables []rowset.Table, cutoff i
 		walk = rest
 	}
 	return nil
-}
-
-// segmentList is the list of the ledger's segments that each comparison of a walk passes on to the next.
-type segmentList struct {
-	index  reconcile.LedgerIndex // nil makes the next comparison list the segments itself
-	listed time.Time             // when one last had to
-}
-
-// forgetIfOld makes the next comparison list the segments again if the list is older than indexAge.
-func (l *segmentList) forgetIfOld() {
-	if time.Since(l.listed) > indexAge {
-		l.index = nil
-		l.listed = time.Now()
-	}
 }
 
 // dropPassedPartitions tries to drop the old partitions of the tables whose end a walk has reached with this slice.

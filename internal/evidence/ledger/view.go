@@ -21,7 +21,7 @@ type View struct {
 // Refresh brings a view up to date: it reads the new segments, and the id of the newest chunk. It then seals the tail,
 // which is the chunks that no segment has yet, into segments as far as it fills any.
 func (l Ledger) Refresh(ctx context.Context, v *View) error {
-	index, err := l.extend(ctx, v.Index)
+	index, err := l.Extend(ctx, v.Index)
 	if err != nil {
 		return err
 	}
@@ -37,9 +37,10 @@ func (l Ledger) Refresh(ctx context.Context, v *View) error {
 	return err
 }
 
-// extend returns the index x with the segments that were sealed since it was read. If the last segment of x is no
-// longer stored, the ledger was erased or restored, and it reads the whole index anew.
-func (l Ledger) extend(ctx context.Context, x Index) (Index, error) {
+// Extend returns the index x with the segments that were sealed since it was read. If the last segment of x is no
+// longer stored, the ledger was erased or restored, and it reads the whole index anew. Like append, it may
+// overwrite x, so the caller must own x and go on with the result.
+func (l Ledger) Extend(ctx context.Context, x Index) (Index, error) {
 	if len(x) == 0 {
 		return l.Index(ctx)
 	}

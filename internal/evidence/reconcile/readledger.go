@@ -60,10 +60,8 @@ func (c *Comparison) readState(ctx context.Context) (err error) {
 	if c.header, err = c.ledger.Header(ctx, c.State.HadLedger(c.Slot)); err != nil {
 		return err
 	}
-	if c.index == nil {
-		if c.index, err = c.ledger.Index(ctx); err != nil {
-			return err
-		}
+	if err := c.readIndex(ctx); err != nil {
+		return err
 	}
 	if c.nc != nil {
 		search := lossSearch{ledger: c.ledger, index: c.index}
@@ -75,6 +73,19 @@ func (c *Comparison) readState(ctx context.Context) (err error) {
 		return err
 	}
 	return c.readChunks(ctx)
+}
+
+// readIndex lists the segments that the selection has not brought along. The audit keeps its list current by itself.
+// Retention passes its list from slice to slice, and each adds what was sealed since, so that the tail stays short.
+func (c *Comparison) readIndex(ctx context.Context) (err error) {
+	switch {
+	case c.Selection.glance:
+		c.index, err = c.ledger.Extend(ctx, c.index)
+		c.Selection.index = c.index // for LookFurther
+	case c.index == nil:
+		c.index, err = c.ledger.Index(ctx)
+	}
+	return err
 }
 
 // readParked reads the ids of the parked events from the slot's record.

@@ -98,7 +98,8 @@ func Old(filter func(rowset.Table) string, detached []rowset.Table) Selection {
 }
 
 // OldSlice is Old for a condition that an index serves. It reads only the evidence around the rows' times, so a row
-// that this does not settle is [Verdict.Unproved]. index is the ledger's, or nil if it is to be read.
+// that this does not settle is [Verdict.Unproved]. index is the [Evidence.Index] of the previous slice, which the
+// comparison takes over and extends, or nil for the first.
 func OldSlice(filter func(rowset.Table) string, detached []rowset.Table, index ledger.Index) Selection {
 	s := Old(filter, detached)
 	s.rows.Indexed = true
