@@ -22,7 +22,10 @@ type run[T any] struct {
 // repeatedly.
 func (s *Sorter[T]) Sorted() *Cursor[T] {
 	c := &Cursor[T]{sorter: s, err: s.err}
-	slices.SortFunc(s.buffer, s.compare)
+	if !s.sorted {
+		slices.SortFunc(s.buffer, s.compare)
+		s.sorted = true
+	}
 	if len(s.buffer) > 0 {
 		c.heap = append(c.heap, &run[T]{records: s.buffer})
 	}

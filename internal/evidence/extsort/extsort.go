@@ -26,6 +26,7 @@ type Sorter[T any] struct {
 	strict  bool
 
 	buffer []T
+	sorted bool // no record was added since a cursor sorted the buffer
 	file   *os.File
 	runs   int
 	err    error
@@ -43,7 +44,11 @@ func (s *Sorter[T]) Add(record T) {
 	if s.err != nil {
 		return
 	}
+	if len(s.buffer) == cap(s.buffer) && len(s.buffer) < s.limit {
+		s.grow()
+	}
 	s.buffer = append(s.buffer, record)
+	s.sorted = false
 	if len(s.buffer) == s.limit {
 		// If no file could be created, a sorter that is not strict goes on in memory. Its buffer then grows past the
 		// limit, so it does not try again.
@@ -51,6 +56,14 @@ func (s *Sorter[T]) Add(record T) {
 			s.err = fmt.Errorf("%w: %w", ErrNoSpace, err)
 		}
 	}
+}
+
+// grow enlarges the buffer, at most to the size of a run. append would add only a quarter to a large buffer, and so
+// copy each record about five times.
+func (s *Sorter[T]) grow() {
+	const least, factor = 16, 8
+	size := min(max(factor*len(s.buffer), least), s.limit)
+	s.buffer = append(make([]T, 0, size), s.buffer...)
 }
 
 // spill sorts the buffer, appends it to the temporary file as one run, and empties it. The first call creates the file.

@@ -75,3 +75,26 @@ func TestWithoutTemporaryDirectory(t *testing.T) {
 		}
 	}
 }
+
+func TestBufferIsSortedOnceAndGrowsInFewSteps(t *testing.T) {
+	comparisons := 0
+	s := New(func(a, b int) int {
+		comparisons++
+		return cmp.Compare(a, b)
+	}, true)
+	defer s.Close()
+	sizes := map[int]bool{}
+	for i := range s.limit - 1 {
+		s.Add(-i)
+		sizes[cap(s.buffer)] = true
+	}
+	if len(sizes) > 6 || cap(s.buffer) > s.limit {
+		t.Errorf("the buffer for %d records had the sizes %v", s.limit, sizes)
+	}
+	s.Sorted()
+	comparisons = 0
+	s.Sorted()
+	if comparisons > 0 {
+		t.Errorf("a second cursor has made %d comparisons", comparisons)
+	}
+}
