@@ -7,8 +7,12 @@ import (
 	"fmt"
 	"net"
 	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/postgres/pgtext"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 // flushLSN is the end of the WAL as a number, which pglogrepl.LSN can read from JSON.
@@ -28,19 +32,22 @@ const slotDocument = `to_jsonb(s) || jsonb_build_object(
 // version does not have is absent and no error. The end of the WAL comes first: if it were read after the slot, a busy
 // slot would look further behind than it is.
 //
-// Each connection runs it once, so planning is most of its cost. That is why it calls the functions behind the wide
+// Most connections run it once, so planning is most of its cost. That is why it calls the functions behind the wide
 // statistics views, and why OFFSET 0 keeps pg_publication_tables out of the join search.
+//
+// The two conditions with ANY change no result. They let PostgreSQL look the tables up instead of scanning pg_class.
 var inspectSQL = `
 WITH RECURSIVE s AS MATERIALIZED (SELECT * FROM pg_replication_slots WHERE slot_name = $1::name),
 p AS MATERIALIZED (SELECT xmin, * FROM pg_publication WHERE pubname = $2::name),
 t AS MATERIALIZED (
 	SELECT n.nspname, c.* FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-	WHERE EXISTS (SELECT FROM unnest($3::name[], $4::name[]) AS given (schema, name)
+	WHERE c.relname = ANY ($4::name[]) AND EXISTS (SELECT FROM unnest($3::name[], $4::name[]) AS given (schema, name)
 		WHERE c.relname = given.name AND (n.nspname = given.schema OR given.schema = ''
 			AND c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition))),
 listed AS MATERIALIZED (
 	SELECT c.oid AS relid, format('%I.%I', n.nspname, c.relname) AS name, n.nspname, c.relname, to_jsonb(v) AS doc
-	FROM (SELECT * FROM pg_publication_tables WHERE pubname = $2::name OFFSET 0) v
+	FROM (SELECT * FROM pg_publication_tables WHERE pubname = $2::name AND tablename = ANY (ARRAY(
+		SELECT (SELECT relname FROM pg_class WHERE oid = g.relid) FROM p, pg_get_publication_tables(p.pubname::text) g)) OFFSET 0) v
 	JOIN pg_namespace n ON n.nspname = v.schemaname JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = v.tablename),
 parts AS MATERIALIZED (
 	SELECT oid AS of, oid::oid AS relid FROM t UNION SELECT t.oid, pt.relid FROM t, pg_partition_tree(t.oid) pt),
@@ -178,17 +185,49 @@ func (s State) mayBeTorn(cfg Config) bool {
 	return false
 }
 
-// inspectOnce runs inspectSQL, and then loads the slot's record.
-func inspectOnce(ctx context.Context, conn *pgx.Conn, cfg Config) (s State, err error) {
-	var doc []byte
+// inspectSQLFor returns inspectSQL with literals in place of its parameters. A prepared statement with parameters may
+// be planned again for each execution, and one without is not.
+func inspectSQLFor(cfg Config) string {
 	schemas := make([]string, len(cfg.Tables))
 	names := make([]string, len(cfg.Tables))
 	for i, t := range cfg.Tables {
 		schemas[i] = t.Schema
 		names[i] = t.Name
 	}
-	err = conn.QueryRow(ctx, inspectSQL, pgx.QueryExecModeExec, cfg.Slot, cfg.Publication, schemas, names, cfg.Layout.Required(),
-		temporaryName(cfg.Slot)).Scan(&doc)
+	return strings.NewReplacer(
+		"$1", quote.SQL(cfg.Slot),
+		"$2", quote.SQL(cfg.Publication),
+		"$3", arraySQL(schemas),
+		"$4", arraySQL(names),
+		"$5", arraySQL(cfg.Layout.Required()),
+		"$6", quote.SQL(temporaryName(cfg.Slot)),
+	).Replace(inspectSQL)
+}
+
+func arraySQL(texts []string) string {
+	literals := make([]string, len(texts))
+	for i, text := range texts {
+		literals[i] = quote.SQL(text)
+	}
+	return "ARRAY[" + strings.Join(literals, ", ") + "]"
+}
+
+// readDocument runs inspectSQL, as a prepared statement if the connection will run it again.
+func readDocument(ctx context.Context, conn *pgx.Conn, cfg Config) (doc []byte, err error) {
+	sql := inspectSQLFor(cfg)
+	if pgtext.LongLived(conn.PgConn()) {
+		// The driver asks the server only the first time, and then prefers the prepared statement to any mode.
+		if _, err := conn.Prepare(ctx, sql, sql); err != nil {
+			return nil, err
+		}
+	}
+	err = conn.QueryRow(ctx, sql, pgx.QueryExecModeExec).Scan(&doc)
+	return doc, err
+}
+
+// inspectOnce runs inspectSQL, and then loads the slot's record.
+func inspectOnce(ctx context.Context, conn *pgx.Conn, cfg Config) (s State, err error) {
+	doc, err := readDocument(ctx, conn, cfg)
 	if err != nil {
 		return s, err
 	}

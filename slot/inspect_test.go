@@ -3,6 +3,7 @@ package slot
 import (
 	"context"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -312,7 +313,7 @@ func (c *commitAfterInspection) TraceQueryStart(ctx context.Context, conn *pgx.C
 	if c.inspected && conn.PgConn().TxStatus() != 'I' {
 		_ = conn.PgConn().Exec(ctx, "COMMIT").Close() // a failure shows in the next query
 	}
-	c.inspected = c.inspected || q.SQL == inspectSQL
+	c.inspected = c.inspected || strings.Contains(q.SQL, "pg_publication_tables")
 	return ctx
 }
 
