@@ -69,25 +69,25 @@ func (p *Pump) inspectBy(ctx context.Context, ask asker) (state slot.State, err 
 	return state, err
 }
 
-// look inspects for a standby. It logs in afresh, which finds a new primary, and leaves the connection to stillTaken
-// while somebody holds the slot.
+// inspectPeriodically is inspect on p.inspections, which it leaves open.
+func (p *Pump) inspectPeriodically(ctx context.Context) (slot.State, error) {
+	return p.inspectBy(ctx, func(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
+		return p.inspections.inspect(ctx, p, question)
+	})
+}
+
+// look inspects for a standby. It leaves the connection to stillTaken while somebody holds the slot.
 func (p *Pump) look(ctx context.Context) (slot.State, error) {
-	p.polls.close(ctx)
-	state, err := p.inspectBy(ctx, p.poll)
+	state, err := p.inspectPeriodically(ctx)
 	if state.Slot == nil || !state.Slot.Active {
-		p.polls.close(ctx)
+		p.inspections.close(ctx)
 	}
 	return state, err
 }
 
-// poll is ask on the connection that a standby keeps open between two inspections.
-func (p *Pump) poll(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
-	return p.polls.ask(ctx, p, question)
-}
-
 // stillTaken reports whether the same walsender holds the slot as at the last inspection. This question costs
-// PostgreSQL a fifth of an inspection. It reports false without asking if no holder is known, or the next inspection is
-// due.
+// PostgreSQL far less than an inspection. It reports false without asking if no holder is known, or the next inspection
+// is due.
 func (p *Pump) stillTaken(ctx context.Context) bool {
 	if p.taken == nil || p.taken.pid == 0 || !time.Now().Before(p.lookAt) {
 		return false
@@ -100,7 +100,7 @@ func (p *Pump) stillTaken(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, standbyLook)
 	defer cancel()
 	var pid int32
-	err := p.poll(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+	err := p.inspections.ask(ctx, p, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		pid, err = slot.HolderPID(ctx, conn, p.cfg.Slot.Slot)
 		return err
 	})

@@ -36,12 +36,12 @@
 // # Inspections
 //
 // A standby polls the system catalog instead of trying the slot, which keeps failed replication attempts out of the
-// server's log. It logs in for each inspection, every 5 s, and checks the broker every 30 s and before it takes the
-// slot.
+// server's log. It checks the broker every 30 s, and before it takes the slot.
 //
-// A leader closes its connection after each inspection, and the ledger's has an idle timeout. So only a relay that
-// freezes during an inspection, audit or prune blocks a smart shutdown. If max_connections is used up, the last
-// inspection stands (fullserver.go).
+// Leader and standby log in for each inspection, every 5 s. While the server has connections to spare, the inspection
+// itself runs on a kept one, which has its plan (inspectconn.go). A refused login closes that connection, and like the
+// ledger's it has an idle timeout. So only a relay that freezes during an audit, a prune or a single question blocks a
+// smart shutdown for longer than 15 s. If max_connections is used up, the last inspection stands (fullserver.go).
 //
 // A silent walsender that holds the slot gets 10 minutes (silence.go). A stopping one gets ten requests within 5 s
 // without progress, and then the session ends, so that PostgreSQL can stop.

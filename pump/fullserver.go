@@ -94,7 +94,8 @@ var errStillHeld = errors.New("the session still holds the slot")
 // inspectBeside is inspect for a relay with a session. If the server has no ordinary connection free, it asks over a
 // replication connection whether w still holds the slot. If so, the error wraps errStillHeld.
 func (p *Pump) inspectBeside(ctx context.Context, w walsender) (slot.State, error) {
-	state, err := p.inspect(ctx)
+	state, err := p.inspectPeriodically(ctx)
+	p.inspections.closeUnlessKept(ctx)
 	if servers.NoFreeConnection(err) {
 		if _, holdErr := p.heldBy(ctx, w); holdErr == nil {
 			err = fmt.Errorf("%w: %w", errStillHeld, err)

@@ -102,6 +102,7 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 // release ends the leader's tasks, closes their connections, lets the publisher idle, and closes the session.
 func (l *leader) release(ctx context.Context) {
 	l.endTasks()
+	l.inspections.close(ctx)
 	l.commits.conn.close(ctx)
 	l.verifier.conn.close(ctx)
 	l.publisher.Idle()

@@ -13,8 +13,9 @@ import (
 // pollConn keeps a connection between polls that follow each other closely, so that they need one login. It belongs to
 // the running poll, and otherwise to the loop.
 type pollConn struct {
-	conn   *pgx.Conn
-	usedAt time.Time
+	conn     *pgx.Conn
+	openedAt time.Time
+	usedAt   time.Time
 }
 
 const (
@@ -36,15 +37,23 @@ func (c *pollConn) ask(ctx context.Context, p *Pump, question func(context.Conte
 		}
 	}()
 	if c.conn == nil {
-		if c.conn, err = p.connect(ctx); err != nil {
+		conn, err := p.connect(ctx)
+		if err != nil {
 			return err
 		}
-		idleTimeout := pgtext.SetTimeout("idle_session_timeout", pollConnTimeout)
-		if err := pgtext.Apply(ctx, c.conn.PgConn(), idleTimeout); err != nil {
+		if err := c.adopt(ctx, conn); err != nil {
 			return err
 		}
 	}
 	return question(ctx, c.conn)
+}
+
+// adopt replaces the connection with a new one. After an error the caller must close c.
+func (c *pollConn) adopt(ctx context.Context, conn *pgx.Conn) error {
+	c.close(ctx)
+	c.conn = conn
+	c.openedAt = time.Now()
+	return pgtext.Apply(ctx, conn.PgConn(), pgtext.SetTimeout("idle_session_timeout", pollConnTimeout))
 }
 
 func (c *pollConn) closeIfIdle(ctx context.Context, now time.Time) {

@@ -33,10 +33,11 @@ type Pump struct {
 	established bool      // this process has led or stood by once: errors of PostgreSQL are no longer final
 	refusedAt   time.Time // the first refused login since the last accepted one; zero: PostgreSQL accepts the login
 
+	inspections inspectConn // closed whenever the relay begins or ceases to lead
+
 	// Standing by.
 	taken   *takenError // who held the slot at the last inspection; nil: nobody, or it is not known
 	lookAt  time.Time   // when the next inspection is due
-	polls   pollConn    // open from an inspection to the last poll before the next
 	said    string      // the reason for standing by that was last logged
 	visitAt time.Time   // when a relay that cannot publish may hold a free slot for a moment
 

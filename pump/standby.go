@@ -59,15 +59,11 @@ func (p *Pump) Holds(state slot.State) bool {
 func (p *Pump) standby(ctx context.Context) (*lease, error) {
 	p.visitAt = time.Now().Add(p.cfg.VisitEvery)
 	p.refusedAt = time.Time{}
-	defer p.polls.close(ctx)
+	defer p.inspections.close(ctx)
 	for ctx.Err() == nil {
 		p.noteAlive(time.Now())
 		held, err := p.tryOrRetake(ctx)
-		// The connection stays open only if the next attempt is a poll of the slot's holder. An inspection, which is
-		// due at p.lookAt, logs in afresh.
-		if pollFollows := p.taken != nil && time.Until(p.lookAt) > standbyLook; !pollFollows {
-			p.polls.close(ctx) // it would block a smart shutdown
-		}
+		p.closeUnneeded(ctx)
 		switch {
 		case err == nil:
 			p.established = true
@@ -89,6 +85,16 @@ func (p *Pump) standby(ctx context.Context) (*lease, error) {
 		}
 	}
 	return nil, context.Cause(ctx)
+}
+
+// closeUnneeded closes a standby's connection unless the next attempt will use it. It would block a smart shutdown.
+func (p *Pump) closeUnneeded(ctx context.Context) {
+	switch {
+	case p.taken == nil:
+		p.inspections.close(ctx)
+	case time.Until(p.lookAt) <= standbyLook: // an inspection follows, and no poll of the slot's holder
+		p.inspections.closeUnlessKept(ctx)
+	}
 }
 
 // standsBy puts the reason why this relay does not lead into its status and the log. It returns the time until the next

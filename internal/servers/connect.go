@@ -145,6 +145,15 @@ func (s Config) dial(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, er
 	return conn, err
 }
 
+// FreeConnectionsSQL is a query for how many further connections the session's role can open, under the limits of the
+// server, the role and the database. It needs no privilege.
+const FreeConnectionsSQL = `SELECT least(current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+			- coalesce(current_setting('reserved_connections', true)::int, 0) - count(*),
+		nullif(max(r.rolconnlimit), -1) - count(*) FILTER (WHERE a.usesysid = r.oid),
+		nullif(max(d.datconnlimit), -1) - count(*) FILTER (WHERE a.datid = d.oid))
+	FROM pg_stat_get_activity(NULL) a, pg_roles r, pg_database d
+	WHERE a.datid IS NOT NULL AND a.usesysid IS NOT NULL AND r.rolname = session_user AND d.datname = current_database()`
+
 // NoFreeConnection reports whether a server has refused a login because of a limit on connections.
 func NoFreeConnection(err error) bool {
 	refusal, is := errors.AsType[*pgconn.PgError](err)

@@ -6,6 +6,7 @@
 //	nats_accounts, nats_storage              accounts and limits of NATS
 //	aurora, providers, pooler, loadbalancer  managed servers, and proxies in front of them
 //	role_settings, logins, neighbours        the role's settings and logins, and strangers in the database
+//	connection_limits                        a role with few connections
 //	replica                                  a consumer that reads from a standby
 //
 // newTour runs every command on an unusual server or behind a proxy.

@@ -11,7 +11,23 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// A standby polls every second and logs in every five. Its connection does not keep a smart shutdown waiting for longer.
+// expectPromptSmartShutdown checks that the relays close their connections by themselves. It starts the server again.
+func expectPromptSmartShutdown(t *testing.T, pg *sandbox.Postgres, w *harness.World) {
+	t.Helper()
+	_ = w.Conn.Close(context.Background())
+	t.Log("a smart shutdown took", harness.StopPostgres(t, pg, sandbox.Smart))
+	log, err := pg.Log()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if strings.Contains(log, "idle-session timeout") {
+		t.Error("a connection stayed open until the server's timeout has ended it")
+	}
+	harness.StartPostgres(t, pg, w)
+}
+
+// A standby polls every second on one connection, and logs in every five. Neither its connection nor the leader's
+// outlasts a refused login.
 func TestStandbyReusesItsConnection(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -19,16 +35,21 @@ func TestStandbyReusesItsConnection(t *testing.T) {
 	w := harness.New(t, harness.Config{Postgres: pg})
 	harness.Leads(t, w.Start())
 
-	var logins, mostPolls atomic.Int64
+	var logins, mostPolls, pollsSinceLogin atomic.Int64
 	polls := map[int]int64{} // on each connection
 	proxy := harness.Proxy(t, pg.Addr())
 	proxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
 		if !m.ToServer && m.Type == 'K' { // BackendKeyData
 			logins.Add(1)
+			pollsSinceLogin.Store(0)
 		}
 		if answersPoll(m) {
 			polls[m.Connection]++
 			mostPolls.Store(max(mostPolls.Load(), polls[m.Connection]))
+			// The polls are a second apart, and a stall can only lower their count.
+			if pollsSinceLogin.Add(1) > 4 {
+				t.Error("the standby goes on polling without a login, which a smart shutdown would wait for")
+			}
 		}
 		return sandbox.Forward
 	})
@@ -39,14 +60,8 @@ func TestStandbyReusesItsConnection(t *testing.T) {
 	if took := time.Since(began); took < 7*time.Second {
 		t.Errorf("the standby logged in three times in %s", took)
 	}
-
-	_ = w.Conn.Close(context.Background())
-	t.Log("a smart shutdown just after a login took", harness.StopPostgres(t, pg, sandbox.Smart))
-	// The shutdown waits for one connection, whose polls are a second apart. A stall can only lower their count.
-	if most := mostPolls.Load(); most == 0 || most > 4 {
-		t.Errorf("a connection stayed open for %d polls, want 1 to 4", most)
-	}
-	harness.StartPostgres(t, pg, w)
+	sandbox.WaitFor(t, harness.Limit, "a connection outlasts a login", func() (bool, error) { return mostPolls.Load() > 4, nil })
+	expectPromptSmartShutdown(t, pg, w)
 }
 
 // answersPoll reports whether a message is the RowDescription of a standby's poll. The proxy tells only its size.

@@ -104,7 +104,7 @@ func TestPollsShareAConnection(t *testing.T) {
 	w := harness.New(t, harness.Config{Postgres: pg})
 	w.Exec(`CREATE TABLE orders (id int)`)
 	database, logins := harness.FrugalProxy(t, w.Database)
-	w.Start("--database-url="+database+"&application_name=polling", "--audit-every=0")
+	w.Start("--database-url="+database, "--audit-every=0")
 	w.WaitConfirmed()
 	const polls = 8
 	before, began := logins.Load(), time.Now()
@@ -116,19 +116,7 @@ func TestPollsShareAConnection(t *testing.T) {
 	if n := logins.Load() - before; n > inspections+2 {
 		t.Errorf("%d logins for %d polls and %d inspections", n, polls, inspections)
 	}
-	disconnected := func() (idle bool, err error) { // an open connection would block a smart shutdown
-		err = w.Conn.QueryRow(t.Context(), `SELECT count(*) = 0 FROM pg_stat_activity
-			WHERE application_name = 'polling' AND backend_type = 'client backend'`).Scan(&idle)
-		return idle, err
-	}
-	sandbox.WaitFor(t, harness.Limit, "the idle relay closes the connection", disconnected)
-	log, err := pg.Log()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if strings.Contains(log, "idle-session timeout") {
-		t.Error("the connection stayed open until the server's timeout has ended it")
-	}
+	expectPromptSmartShutdown(t, pg, w)
 }
 
 func TestSystemIdentifierWithoutPgControlSystem(t *testing.T) {

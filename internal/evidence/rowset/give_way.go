@@ -40,12 +40,7 @@ const lookSQL = `WITH waiter AS (SELECT pid, clock_timestamp() - waitstart AS wa
 	SELECT coalesce((SELECT waited FROM waiter), '0'),
 	coalesce((SELECT format('process %s (role %L, application %L)', pid, pg_get_userbyid(usesysid), application_name)
 		FROM waiter JOIN pg_stat_get_activity(NULL) USING (pid)), ''),
-	least(current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
-			- coalesce(current_setting('reserved_connections', true)::int, 0) - count(*),
-		nullif(max(r.rolconnlimit), -1) - count(*) FILTER (WHERE a.usesysid = r.oid),
-		nullif(max(d.datconnlimit), -1) - count(*) FILTER (WHERE a.datid = d.oid))
-	FROM pg_stat_get_activity(NULL) a, pg_roles r, pg_database d
-	WHERE a.datid IS NOT NULL AND a.usesysid IS NOT NULL AND r.rolname = session_user AND d.datname = current_database()`
+	(` + servers.FreeConnectionsSQL + `)`
 
 // GaveWayError ends a comparison that has released its snapshot for another session. It is no failure: the caller
 // starts again.
