@@ -31,7 +31,7 @@ const childrenOf = `(SELECT jsonb_agg(jsonb_build_object(
 						JOIN pg_attribute a ON a.attrelid = pr.prrelid AND a.attname = 'ctid'
 						WHERE pr.prrelid = c.oid AND NOT pr.xmin = a.xmin)) ORDER BY n.nspname, c.relname)
 				FROM children JOIN pg_class c ON c.oid = children.relid JOIN pg_namespace n ON n.oid = c.relnamespace
-				LEFT JOIN listed l ON l.relid = c.oid WHERE children.of = t.oid)`
+				LEFT JOIN published l ON l.schemaname = n.nspname AND l.tablename = c.relname WHERE children.of = t.oid)`
 
 // Parent returns the outbox table of which a relation is a partition or an inheritance child, else the zero Table.
 func (s State) Parent(oid uint32) outbox.Table {

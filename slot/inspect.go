@@ -33,9 +33,10 @@ const slotDocument = `to_jsonb(s) || jsonb_build_object(
 // slot would look further behind than it is.
 //
 // Most connections run it once, so planning is most of its cost. That is why it calls the functions behind the wide
-// statistics views, and why OFFSET 0 keeps pg_publication_tables out of the join search.
+// statistics views.
 //
-// The two conditions with ANY change no result. They let PostgreSQL look the tables up instead of scanning pg_class.
+// The conditions with ANY let PostgreSQL look tables up instead of scanning pg_class. "listed" names every table of the
+// publication, which may have thousands, and "published" has the details only of those that may be relay's.
 var inspectSQL = `
 WITH RECURSIVE s AS MATERIALIZED (SELECT * FROM pg_replication_slots WHERE slot_name = $1::name),
 p AS MATERIALIZED (SELECT xmin, * FROM pg_publication WHERE pubname = $2::name),
@@ -45,10 +46,8 @@ t AS MATERIALIZED (
 		WHERE c.relname = given.name AND (n.nspname = given.schema OR given.schema = ''
 			AND c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition))),
 listed AS MATERIALIZED (
-	SELECT c.oid AS relid, format('%I.%I', n.nspname, c.relname) AS name, n.nspname, c.relname, to_jsonb(v) AS doc
-	FROM (SELECT * FROM pg_publication_tables WHERE pubname = $2::name AND tablename = ANY (ARRAY(
-		SELECT (SELECT relname FROM pg_class WHERE oid = g.relid) FROM p, pg_get_publication_tables(p.pubname::text) g)) OFFSET 0) v
-	JOIN pg_namespace n ON n.nspname = v.schemaname JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = v.tablename),
+	SELECT c.oid AS relid, (SELECT nspname FROM pg_namespace WHERE oid = c.relnamespace), c.relname FROM pg_class c
+	WHERE c.oid = ANY (ARRAY(SELECT g.relid FROM p, pg_get_publication_tables(p.pubname::text) g))),
 parts AS MATERIALIZED (
 	SELECT oid AS of, oid::oid AS relid FROM t UNION SELECT t.oid, pt.relid FROM t, pg_partition_tree(t.oid) pt),
 parents AS MATERIALIZED (SELECT t.oid AS of, a.relid::oid FROM t, pg_partition_ancestors(t.oid) a WHERE a.relid <> t.oid),
@@ -56,6 +55,9 @@ family (of, relid) AS (
 	SELECT oid, oid FROM t WHERE relkind = 'r'
 	UNION SELECT f.of, i.inhrelid FROM family f JOIN pg_inherits i ON i.inhparent = f.relid WHERE i.inhrelid NOT IN (SELECT oid FROM t)),
 children AS MATERIALIZED (SELECT * FROM family WHERE relid <> of),
+published AS MATERIALIZED (
+	SELECT schemaname, tablename, to_jsonb(v) AS doc FROM pg_publication_tables v WHERE pubname = $2::name
+		AND tablename = ANY ($4::name[] || ARRAY(SELECT (SELECT relname FROM pg_class WHERE oid = relid) FROM children))),
 other AS MATERIALIZED (
 	SELECT * FROM listed
 	WHERE relid NOT IN (SELECT relid FROM parts UNION ALL SELECT relid FROM parents UNION ALL SELECT relid FROM children))
@@ -114,7 +116,7 @@ SELECT jsonb_build_object(
 				OR EXISTS (SELECT FROM pg_publication_rel pr JOIN p ON p.oid = pr.prpubid WHERE pr.prrelid = t.oid),
 			'partitions', (SELECT jsonb_agg(relid::oid::bigint) FROM parts WHERE of = t.oid AND relid <> t.oid),
 			'children', ` + childrenOf + `,
-			'via_parent', (SELECT l.name FROM listed l JOIN parents USING (relid) WHERE of = t.oid LIMIT 1),
+			'via_parent', (SELECT format('%I.%I', l.nspname, l.relname) FROM listed l JOIN parents USING (relid) WHERE of = t.oid LIMIT 1),
 			'oid', t.oid::bigint, 'kind', t.relkind, 'unlogged', t.relpersistence <> 'p', 'is_partition', t.relispartition,
 			'has_identity', CASE t.relreplident WHEN 'f' THEN true WHEN 'n' THEN false
 				WHEN 'i' THEN EXISTS (SELECT FROM pg_index i WHERE i.indrelid = t.oid AND i.indisreplident)
@@ -124,7 +126,7 @@ SELECT jsonb_build_object(
 					'not_null', a.attnotnull, 'generated', a.attgenerated <> '', 'identity', a.attidentity = 'a',
 					'default', a.atthasdef OR a.attidentity <> '') ORDER BY a.attnum)
 				FROM pg_attribute a WHERE a.attrelid = t.oid AND a.attnum > 0 AND NOT a.attisdropped)) ORDER BY t.nspname, t.relname)
-		FROM t LEFT JOIN listed row ON row.relid = t.oid))`
+		FROM t LEFT JOIN published row ON row.schemaname = t.nspname AND row.tablename = t.relname))`
 
 // Older returns an SQL condition: the transaction id this is older than other. other must be recent. age() is a
 // distance in 32 bits, so an id that is more than 2^31 transactions old has a negative age.
