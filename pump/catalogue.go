@@ -19,7 +19,7 @@ import (
 
 // ask opens a connection for a question and closes it again: an open one would block a smart shutdown of PostgreSQL.
 func (p *Pump) ask(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, p.askTimeout())
+	ctx, cancel := context.WithTimeout(ctx, p.askTimeout)
 	defer cancel()
 	conn, err := p.connect(ctx)
 	if err != nil {
@@ -28,8 +28,6 @@ func (p *Pump) ask(ctx context.Context, question func(context.Context, *pgx.Conn
 	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
 	return question(ctx, conn)
 }
-
-func (p *Pump) askTimeout() time.Duration { return min(p.cfg.SessionTimeout, 5*time.Second) }
 
 func (p *Pump) connect(ctx context.Context) (*pgx.Conn, error) {
 	if p.cfg.Connect != nil {
@@ -81,7 +79,9 @@ func (p *Pump) look(ctx context.Context) (slot.State, error) {
 	state, err := p.inspectPeriodically(ctx)
 	if state.Slot == nil || !state.Slot.Active {
 		p.inspections.close(ctx)
+		return state, err
 	}
+	p.inspections.keepIfRoom(ctx, p)
 	return state, err
 }
 

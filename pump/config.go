@@ -37,7 +37,8 @@ type Config struct {
 	KeepReused func(ctx context.Context, ids []string) error
 
 	// Inspected is called with each state that is read from the catalogue, on the same connection. An error counts as a
-	// failed inspection, so no session begins. Calls can overlap. May be nil.
+	// failed inspection, so no session begins. Calls can overlap. Later inspections may use the connection again, so
+	// the function must leave no setting or lock in its session. May be nil.
 	Inspected func(context.Context, *pgx.Conn, slot.State) error
 
 	// Leading is called when the relay has taken the slot in order to publish, before it reads an event. Its context

@@ -28,7 +28,7 @@ func (p *Pump) askAsWalsender(ctx context.Context, question func(context.Context
 	}
 	database = database.Copy()
 	database.RuntimeParams["replication"] = "database"
-	ctx, cancel := context.WithTimeout(ctx, p.askTimeout())
+	ctx, cancel := context.WithTimeout(ctx, p.askTimeout)
 	defer cancel()
 	conn, err := pgx.ConnectConfig(ctx, database)
 	if err != nil {
@@ -95,6 +95,7 @@ var errStillHeld = errors.New("the session still holds the slot")
 // replication connection whether w still holds the slot. If so, the error wraps errStillHeld.
 func (p *Pump) inspectBeside(ctx context.Context, w walsender) (slot.State, error) {
 	state, err := p.inspectPeriodically(ctx)
+	p.inspections.keepIfRoom(ctx, p)
 	p.inspections.closeUnlessKept(ctx)
 	if servers.NoFreeConnection(err) {
 		if _, holdErr := p.heldBy(ctx, w); holdErr == nil {

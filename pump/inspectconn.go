@@ -31,17 +31,13 @@ type inspectConn struct {
 
 // inspect runs an inspection. The caller closes the connection afterwards, unless it is kept or a poll follows.
 func (c *inspectConn) inspect(ctx context.Context, p *Pump, question func(context.Context, *pgx.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, p.askTimeout())
+	ctx, cancel := context.WithTimeout(ctx, p.askTimeout)
 	defer cancel()
 	if err := c.logIn(ctx, p); err != nil {
 		c.close(ctx)
 		return err
 	}
-	if err := c.ask(ctx, p, question); err != nil {
-		return err
-	}
-	c.keepIfRoom(ctx, time.Now())
-	return nil
+	return c.ask(ctx, p, question)
 }
 
 // logIn always opens a connection, because only a login finds a smart shutdown, a refused password or a new primary.
@@ -52,21 +48,24 @@ func (c *inspectConn) logIn(ctx context.Context, p *Pump) error {
 	if err != nil {
 		return err
 	}
-	if c.conn != nil && interchangeable(ctx, c.conn, fresh, p.askTimeout()/5) {
+	if c.conn != nil && interchangeable(ctx, c.conn, fresh, p.askTimeout/5) {
 		servers.HangUp(ctx, fresh)
 		return nil
 	}
 	return c.adopt(ctx, fresh)
 }
 
-// keepIfRoom decides whether the connection is kept. Behind a pooler it never is: the pool may be small, and the server
-// process with the plan is not this client's.
-func (c *inspectConn) keepIfRoom(ctx context.Context, now time.Time) {
-	if pgtext.Pooled(c.conn.PgConn()) || c.scarce(now) {
+// keepIfRoom decides after an inspection whether its connection is kept. Behind a pooler it never is: the pool may be
+// small, and the server process with the plan is not this client's.
+func (c *inspectConn) keepIfRoom(ctx context.Context, p *Pump) {
+	now := time.Now()
+	if c.conn == nil || pgtext.Pooled(c.conn.PgConn()) || c.scarce(now) {
 		return
 	}
 	var free int64
-	err := c.conn.QueryRow(ctx, servers.FreeConnectionsSQL, pgx.QueryExecModeExec).Scan(&free)
+	err := c.ask(ctx, p, func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, servers.FreeConnectionsSQL, pgx.QueryExecModeExec).Scan(&free)
+	})
 	if err != nil || free < spareConnections { // the inspection has succeeded all the same
 		c.scarceAt = now
 		return
@@ -102,8 +101,8 @@ func interchangeable(ctx context.Context, kept, fresh *pgx.Conn, patience time.D
 	return started != "" && started == serverStart(ctx, fresh)
 }
 
-// login is what an inspection's result depends on, apart from the server. Each field can change between two logins of
-// one process, through the choice among several hosts, a service file, a hook or ALTER ROLE.
+// login has what can change between two logins of one process, through the choice among several hosts, a service file,
+// a hook or ALTER ROLE. The role's other settings wait for renewAfter.
 type login struct {
 	host, database, user string
 	port                 uint16

@@ -48,6 +48,7 @@ func newInspector(t *testing.T) *inspector {
 		i.logins++
 		return pgx.ParseConfig(i.url)
 	}, sandbox.Logger(t))
+	i.askTimeout = sandbox.Patience
 	t.Cleanup(func() { i.inspections.close(t.Context()) })
 	return i
 }
@@ -100,12 +101,9 @@ func TestInspectionsShareAConnectionAndOneStatement(t *testing.T) {
 	t.Parallel()
 	i := newInspector(t)
 	kept := i.next()
-	// If the machine stalls for a second, the connection counts as silent, and is replaced.
-	sandbox.WaitFor(t, sandbox.Patience, "a connection serves again", func() (bool, error) {
-		previous := kept
-		kept = i.next()
-		return kept == previous, nil
-	})
+	if i.next() != kept {
+		t.Fatal("the second inspection has another connection")
+	}
 	row, err := simpleRow(t.Context(), kept, `SELECT count(*), current_setting('idle_session_timeout') FROM pg_prepared_statements`)
 	i.must(err)
 	if string(row[0]) != "1" || string(row[1]) != "15s" {

@@ -10,8 +10,8 @@ import (
 	"github.com/relay/relay/internal/servers"
 )
 
-// pollConn keeps a connection between polls that follow each other closely, so that they need one login. It belongs to
-// the running poll, and otherwise to the loop.
+// pollConn keeps a connection between the polls of one task, so that they need one server process. It belongs to the
+// running poll, and otherwise to the loop.
 type pollConn struct {
 	conn     *pgx.Conn
 	openedAt time.Time
@@ -28,7 +28,7 @@ const (
 
 // ask runs a question, and connects first if it has to. After an error the next question gets a new connection.
 func (c *pollConn) ask(ctx context.Context, p *Pump, question func(context.Context, *pgx.Conn) error) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, p.askTimeout())
+	ctx, cancel := context.WithTimeout(ctx, p.askTimeout)
 	defer cancel()
 	defer func() {
 		c.usedAt = time.Now()

@@ -33,7 +33,8 @@ type Pump struct {
 	established bool      // this process has led or stood by once: errors of PostgreSQL are no longer final
 	refusedAt   time.Time // the first refused login since the last accepted one; zero: PostgreSQL accepts the login
 
-	inspections inspectConn // closed whenever the relay begins or ceases to lead
+	askTimeout  time.Duration // for a question to PostgreSQL, with its login
+	inspections inspectConn   // closed whenever the relay begins or ceases to lead
 
 	// Standing by.
 	taken   *takenError // who held the slot at the last inspection; nil: nobody, or it is not known
@@ -73,8 +74,9 @@ func New(cfg Config, database func() (*pgx.ConnConfig, error), log *slog.Logger)
 	layout.Subject = cfg.Publisher.Template
 	p := &Pump{
 		cfg: cfg, database: database, log: log, warned: map[string]bool{}, retry: newRetry(cfg.Random),
-		decoder:   outbox.NewDecoder(cfg.Slot.Tables, layout),
-		publisher: publisher.New(cfg.Publisher, log),
+		askTimeout: min(cfg.SessionTimeout, 5*time.Second),
+		decoder:    outbox.NewDecoder(cfg.Slot.Tables, layout),
+		publisher:  publisher.New(cfg.Publisher, log),
 	}
 	now := time.Now()
 	p.status.Store(&Status{State: StateStandby, Since: now, Untried: true})

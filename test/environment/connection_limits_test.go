@@ -51,8 +51,16 @@ func (p *busyPair) writeOld() {
 	p.CreatedAt = "now()"
 }
 
+// keepsOnlyTheRecorder waits for a moment, after the leader's first inspection, in which neither relay has a connection
+// other than the one for the receipts.
+func (p *busyPair) keepsOnlyTheRecorder() {
+	p.T.Helper()
+	p.AwaitAge(6 * time.Second)
+	p.Await(`SELECT count(*) <= 1 FROM pg_stat_activity WHERE usename = $1 AND backend_type = 'client backend'`, p.role)
+}
+
 // succeeds runs a command. At these limits, one that meets the audit or an inspection may find no connection, and is
-// repeated. Beside connections that are kept for good, it would never find one.
+// repeated.
 func (p *busyPair) succeeds(command ...string) {
 	p.T.Helper()
 	sandbox.WaitFor(p.T, harness.Limit, command[0]+" gets its connections", func() (bool, error) {
@@ -112,6 +120,7 @@ func TestPairLeavesRoomAtALowConnectionLimit(t *testing.T) {
 			defer p.stopWriter()
 			p.writeOld()
 			p.WaitConfirmed()
+			p.keepsOnlyTheRecorder()
 			p.succeeds("status")
 			p.succeeds("verify")
 			p.succeeds("outbox", "prune", fixture.PruneAge)

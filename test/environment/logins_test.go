@@ -35,19 +35,21 @@ func TestStandbyReusesItsConnection(t *testing.T) {
 	w := harness.New(t, harness.Config{Postgres: pg})
 	harness.Leads(t, w.Start())
 
-	var logins, mostPolls, pollsSinceLogin atomic.Int64
+	var logins, mostPolls atomic.Int64
 	polls := map[int]int64{} // on each connection
+	pollsSinceLogin := map[int]int{}
 	proxy := harness.Proxy(t, pg.Addr())
 	proxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
 		if !m.ToServer && m.Type == 'K' { // BackendKeyData
 			logins.Add(1)
-			pollsSinceLogin.Store(0)
+			clear(pollsSinceLogin)
 		}
 		if answersPoll(m) {
 			polls[m.Connection]++
 			mostPolls.Store(max(mostPolls.Load(), polls[m.Connection]))
 			// The polls are a second apart, and a stall can only lower their count.
-			if pollsSinceLogin.Add(1) > 4 {
+			pollsSinceLogin[m.Connection]++
+			if pollsSinceLogin[m.Connection] > 4 {
 				t.Error("the standby goes on polling without a login, which a smart shutdown would wait for")
 			}
 		}

@@ -77,7 +77,7 @@ func TestSessionSettingsHoldBehindAProxy(t *testing.T) {
 		return
 	}
 
-	// Only their own timeouts end the walsender and the ledger's session of a frozen relay.
+	// Only their own timeouts end a frozen relay's walsender, and its sessions for the ledger and the inspections.
 	lasting := func() (pids []int32) {
 		err := w.Conn.QueryRow(t.Context(), `SELECT array_agg(pid) FROM pg_stat_activity WHERE application_name = 'proxied'
 			AND datname = current_database() AND (backend_type = 'walsender' OR backend_start < now() - interval '1 s')`).Scan(&pids)
@@ -86,14 +86,14 @@ func TestSessionSettingsHoldBehindAProxy(t *testing.T) {
 		}
 		return pids
 	}
-	sandbox.WaitFor(t, harness.Limit, "the relay writes receipts", func() (bool, error) {
+	sandbox.WaitFor(t, harness.Limit, "the relay writes receipts, and has inspected", func() (bool, error) {
 		w.Exec(`INSERT INTO outbox (id, topic, payload) VALUES (gen_random_uuid(), 'a', '1')`)
-		return len(lasting()) == 2, nil
+		return len(lasting()) == 3, nil
 	})
 	if err := relay.Freeze(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	sandbox.WaitFor(t, harness.Limit, "the server ends both sessions", func() (bool, error) { return len(lasting()) == 0, nil })
+	sandbox.WaitFor(t, harness.Limit, "the server ends all three", func() (bool, error) { return len(lasting()) == 0, nil })
 }
 
 // While a synchronous standby is configured, WAL of any table makes the leader poll before it confirms.
@@ -104,7 +104,7 @@ func TestPollsShareAConnection(t *testing.T) {
 	w := harness.New(t, harness.Config{Postgres: pg})
 	w.Exec(`CREATE TABLE orders (id int)`)
 	database, logins := harness.FrugalProxy(t, w.Database)
-	w.Start("--database-url="+database, "--audit-every=0")
+	w.Start("--database-url="+database+"&application_name=polling", "--audit-every=0")
 	w.WaitConfirmed()
 	const polls = 8
 	before, began := logins.Load(), time.Now()
@@ -116,6 +116,9 @@ func TestPollsShareAConnection(t *testing.T) {
 	if n := logins.Load() - before; n > inspections+2 {
 		t.Errorf("%d logins for %d polls and %d inspections", n, polls, inspections)
 	}
+	// The idle relay keeps only the connection of its inspections, whose last query counts the free ones.
+	fixture.SceneOf(t, w).Await(`SELECT count(*) = 1 AND bool_and(query LIKE '%rolconnlimit%') FROM pg_stat_activity
+		WHERE backend_type = 'client backend' AND application_name = 'polling'`)
 	expectPromptSmartShutdown(t, pg, w)
 }
 
