@@ -38,7 +38,7 @@ func (h *healer) findSecondPrimary(ctx context.Context) (address string, err err
 
 // askOtherHosts inspects the other hosts of the URL. A primary must not be missed because it is busy. So a host that
 // has accepted the login gets the whole timeout for its answer. It gets that for the login, too, if this repair or the
-// relay's survey of the hosts has already found two primaries.
+// relay's last survey of the hosts has found two primaries. The usual limits of a login and a question still apply.
 func (h *healer) askOtherHosts(ctx context.Context, foundBefore bool) ([]servers.Host, error) {
 	loginLimit := cmp.Or(limits.Of(ctx).Precedence, hostTimeout)
 	if foundBefore || len(servers.JudgeHosts(h.Config.Config)) > 0 {

@@ -56,6 +56,7 @@ func (t *Table) CreatedInOpaque(s ledger.Span) string {
 }
 
 // SplitByTime reports whether created_at is in a partition key, of the table or of any of its partitions.
+// Inheritance children do not count, because a query locks them all, whatever their constraints are.
 func (t *Table) SplitByTime(ctx context.Context, conn *pgx.Conn) (split bool, err error) {
 	if !t.Timestamped() || t.Catalog.Kind != "p" {
 		return false, nil
