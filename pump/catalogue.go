@@ -79,9 +79,7 @@ func (p *Pump) look(ctx context.Context) (slot.State, error) {
 	state, err := p.inspectPeriodically(ctx)
 	if state.Slot == nil || !state.Slot.Active {
 		p.inspections.close(ctx)
-		return state, err
 	}
-	p.inspections.keepIfRoom(ctx, p)
 	return state, err
 }
 

@@ -94,9 +94,10 @@ var errStillHeld = errors.New("the session still holds the slot")
 // inspectBeside is inspect for a relay with a session. If the server has no ordinary connection free, it asks over a
 // replication connection whether w still holds the slot. If so, the error wraps errStillHeld.
 func (p *Pump) inspectBeside(ctx context.Context, w walsender) (slot.State, error) {
+	counting, cancel := context.WithTimeout(ctx, p.askTimeout) // the count gets only what the inspection leaves
+	defer cancel()
 	state, err := p.inspectPeriodically(ctx)
-	p.inspections.keepIfRoom(ctx, p)
-	p.inspections.closeUnlessKept(ctx)
+	p.inspections.keepOrClose(counting, p)
 	if servers.NoFreeConnection(err) {
 		if _, holdErr := p.heldBy(ctx, w); holdErr == nil {
 			err = fmt.Errorf("%w: %w", errStillHeld, err)

@@ -29,7 +29,7 @@ type inspectConn struct {
 	scarceAt time.Time // when too few connections were last found free
 }
 
-// inspect runs an inspection. The caller closes the connection afterwards, unless it is kept or a poll follows.
+// inspect runs an inspection. It leaves the connection open, for polls and then for keepOrClose.
 func (c *inspectConn) inspect(ctx context.Context, p *Pump, question func(context.Context, *pgx.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, p.askTimeout)
 	defer cancel()
@@ -55,9 +55,10 @@ func (c *inspectConn) logIn(ctx context.Context, p *Pump) error {
 	return c.adopt(ctx, fresh)
 }
 
-// keepIfRoom decides after an inspection whether its connection is kept. Behind a pooler it never is: the pool may be
-// small, and the server process with the plan is not this client's.
-func (c *inspectConn) keepIfRoom(ctx context.Context, p *Pump) {
+// keepOrClose keeps the connection for the next inspection if enough others are free. Behind a pooler it never does:
+// the pool may be small, and the server process with the plan is not this client's.
+func (c *inspectConn) keepOrClose(ctx context.Context, p *Pump) {
+	defer c.closeUnlessKept(ctx)
 	now := time.Now()
 	if c.conn == nil || pgtext.Pooled(c.conn.PgConn()) || c.scarce(now) {
 		return

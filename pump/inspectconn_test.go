@@ -122,6 +122,7 @@ func TestKeptConnectionIsReplacedWithinOneInspection(t *testing.T) {
 			i.awaitSessions(0)
 		},
 		"it is silent": func(i *inspector) {
+			i.askTimeout = pollConnTimeout - time.Second // the inspection must not wait until the server ends it
 			i.proxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
 				if m.Connection == 1 {
 					return sandbox.Drop

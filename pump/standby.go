@@ -93,7 +93,9 @@ func (p *Pump) closeUnneeded(ctx context.Context) {
 	case p.taken == nil:
 		p.inspections.close(ctx)
 	case time.Until(p.lookAt) <= standbyLook: // an inspection follows, and no poll of the slot's holder
-		p.inspections.closeUnlessKept(ctx)
+		brief, cancel := context.WithTimeout(ctx, standbyLook) // as for a poll
+		defer cancel()
+		p.inspections.keepOrClose(brief, p)
 	}
 }
 

@@ -111,7 +111,7 @@ SELECT jsonb_build_object(
 	'tables', (SELECT jsonb_agg(jsonb_build_object(
 			'name', jsonb_build_object('schema', t.nspname, 'name', t.relname), 'rights', ` + rightsOf + `,
 			'published', row.doc IS NOT NULL, 'published_columns', row.doc -> 'attnames', 'row_filter', row.doc -> 'rowfilter',
-			'member', EXISTS (SELECT FROM listed WHERE relid IN (
+			'member', row.doc IS NOT NULL OR EXISTS (SELECT FROM listed WHERE relid IN (
 					SELECT relid FROM parts WHERE of = t.oid UNION ALL SELECT relid FROM parents WHERE of = t.oid))
 				OR EXISTS (SELECT FROM pg_publication_rel pr JOIN p ON p.oid = pr.prpubid WHERE pr.prrelid = t.oid),
 			'partitions', (SELECT jsonb_agg(relid::oid::bigint) FROM parts WHERE of = t.oid AND relid <> t.oid),
