@@ -187,10 +187,20 @@ func (l *lane) underLoad(ctx context.Context, flow load, steps ...func() error) 
 // audited is the result of the leader's last audit.
 type audited struct {
 	ComparedAt       time.Time `json:"compared_at"`
+	SweptAt          time.Time `json:"swept_at"`
+	Partial          bool
 	Missing, Unknown int
 }
 
 func (a audited) faults() int { return a.Missing + a.Unknown }
+
+// swept returns when the last comparison of all rows began.
+func (a audited) swept() time.Time {
+	if a.Partial {
+		return a.SweptAt
+	}
+	return a.ComparedAt
+}
 
 func (l *lane) audited(ctx context.Context) (audited, error) {
 	var status struct{ Audit audited }

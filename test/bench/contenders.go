@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +20,7 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// contender is one way to deliver an outbox, in the parts cost and debezium-cost.
+// contender is one way to deliver an outbox, in the parts cost, pair, life and debezium-cost.
 type contender struct {
 	name          string
 	decodes       bool   // it needs wal_level = logical
@@ -109,12 +110,10 @@ func (c contender) prepareTable(ctx context.Context, w *world) error {
 
 // deliver commits single events at a rate, and waits until the contender has delivered them. It returns how long the writing took.
 func (e *entrant) deliver(ctx context.Context, rate, events int) (time.Duration, error) {
-	const frame = `{"sent": %d, "text": "%s"}`
-	text := strings.Repeat("x", max(0, e.cfg.payload-len(fmt.Sprintf(frame, time.Now().UnixMicro(), ""))))
 	began := time.Now()
 	err := e.app.pace(ctx, evenly(time.Second/time.Duration(rate)), events, func(ctx context.Context, conn *pgx.Conn, i int) error {
 		_, err := conn.Exec(ctx, `INSERT INTO outbox (topic, aggregate_id, payload) VALUES ('order.created', $1, $2)`,
-			fmt.Sprint("order-", i), fmt.Sprintf(frame, time.Now().UnixMicro(), text))
+			fmt.Sprint("order-", i), e.cfg.stampedPayload())
 		return err
 	})
 	if err != nil {
@@ -129,6 +128,13 @@ func (e *entrant) deliver(ctx context.Context, rate, events int) (time.Duration,
 		}
 		return n == e.written, err
 	})
+}
+
+// stampedPayload returns a payload of the configured size, which has the present time.
+func (c config) stampedPayload() string {
+	const tail = `"}`
+	head := fmt.Sprintf(`{"sent": %d, "text": "`, time.Now().UnixMicro())
+	return head + strings.Repeat("x", max(0, c.payload-len(head)-len(tail))) + tail
 }
 
 // sentPattern allows an escaped quote, because Debezium publishes the payload as a JSON string.
@@ -206,7 +212,7 @@ func (e *entrant) startBareReader(ctx context.Context) error {
 		all = append(all, ms)
 		return err
 	}}
-	e.runBeside(ctx, func(ctx context.Context) error { return reader.read(ctx, e.database, e.name) })
+	e.runBeside(ctx, func(ctx context.Context) error { return reader.read(ctx, cmp.Or(e.login, e.database), e.name) })
 	e.delivered = func(context.Context) (int, error) { return int(reader.events.Load()), nil }
 	e.delays = func(_ context.Context, last int) ([]figure, error) {
 		mu.Lock()

@@ -79,9 +79,6 @@ func compareCosts(ctx context.Context, t *table, all []*entrant, rate int) error
 // costAt writes from one checkpoint to the next, as often as makes the flows of all rates equally long. The vacuum before
 // that is not counted, and spares a poller the dead rows of its earlier flows.
 func (e *entrant) costAt(ctx context.Context, rate int) (c eventCost, err error) {
-	exec := func(sql string) func() error {
-		return func() error { _, err := e.conn.Exec(ctx, sql); return err }
-	}
 	checkpoints, each := rate/100, e.cfg.checkpointEvents()
 	var before, after consumed
 	var writing time.Duration
@@ -91,12 +88,12 @@ func (e *entrant) costAt(ctx context.Context, rate int) (c eventCost, err error)
 			writing += took
 			return err
 		},
-		exec("CHECKPOINT"),
+		e.statement(ctx, "CHECKPOINT"),
 	}
 	err = inOrder(
-		exec("VACUUM (ANALYZE, INDEX_CLEANUP ON) outbox"),
+		e.statement(ctx, "VACUUM (ANALYZE, INDEX_CLEANUP ON) outbox"),
 		func() error { return e.leadIn(ctx, rate) },
-		exec("CHECKPOINT"),
+		e.statement(ctx, "CHECKPOINT"),
 		func() (err error) { before, err = e.consumed(ctx); return err },
 		func() error { return inOrder(slices.Repeat(flow, checkpoints)...) },
 		func() (err error) { after, err = e.consumed(ctx); return err },

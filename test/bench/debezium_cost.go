@@ -16,6 +16,7 @@ func debeziumContenders() []contender {
 	const shortPoll = "poll.interval.ms=10"
 	return []contender{
 		{name: "relay", decodes: true, start: (*entrant).startWithRelay},
+		{name: "relay without its constraint", before: noConstraint, decodes: true, start: (*entrant).startWithRelay},
 		deletingPoller(),
 		{name: "Debezium, defaults", before: noConstraint, decodes: true, start: warmDebezium()},
 		{name: "Debezium, `" + shortPoll + "`", before: noConstraint, decodes: true, start: warmDebezium("source." + shortPoll)},

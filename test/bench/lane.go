@@ -81,6 +81,7 @@ type lane struct {
 	name  string
 	into  jetstream.Stream
 	via   string // the relay's URL for NATS
+	login string // the relay's URL for PostgreSQL; "": the superuser's
 	relay *sandbox.Process
 	log   *relayLog
 	stops []func()

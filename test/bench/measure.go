@@ -32,6 +32,8 @@ func parts() []part {
 		{"migration", measureMigration},
 		{"bulk", measureBulk},
 		{"cost", measureCost},
+		{"pair", measurePair},
+		{"life", measureLife},
 		{"insert", measureInsert},
 		{"audit", measureAudit},
 		{"pauses", measurePauses},

@@ -56,7 +56,7 @@ func (r *relayLog) showWarnings() {
 
 // process describes a relay command on the lane.
 func (l *lane) process(command ...string) sandbox.ProcessConfig {
-	database := l.database
+	database := cmp.Or(l.login, l.database)
 	if l.tls {
 		database = l.pg.URLWithTLS(l.dbName)
 	}

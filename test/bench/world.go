@@ -75,6 +75,14 @@ func (w *world) do(ctx context.Context, command ...string) error {
 	return nil
 }
 
+// statement returns a step that runs SQL.
+func (w *world) statement(ctx context.Context, sql string) func() error {
+	return func() error {
+		_, err := w.conn.Exec(ctx, sql)
+		return err
+	}
+}
+
 // close removes everything that belongs to the world.
 func (w *world) close(ctx context.Context) error {
 	var errs []error

@@ -91,11 +91,16 @@ func TestReadmeRepeatsMeasuredFigures(t *testing.T) {
 		after("speed of publishing", 0): {"debezium", "relay, loopback", "of Debezium"},
 		after("peak memory", 0):         {"debezium", "relay, loopback", "peak MiB"},
 		after("peak memory", 2):         {"debezium", "Debezium, loopback", "peak MiB"},
+
+		number + " µs without validation":       {"debezium-cost", "relay without its constraint", "CPU µs"},
+		after("PostgreSQL's CPU time until", 0): {"life", "**relay: the whole life**", "CPU ratio"},
+		after("WAL until", 0):                   {"life", "**relay: the whole life**", "WAL ratio"},
+		number + " times with daily partitions": {"life", "**relay, partitions: the whole life**", "WAL ratio"},
 	}
 	for i, contender := range []string{"relay", "a poller that deletes", "Debezium, defaults"} {
 		claims[after("median delay", i)] = benchCell{"debezium-cost", contender, "p50 ms"}
-		claims[after("PostgreSQL's CPU time", i)] = benchCell{"debezium-cost", contender, "CPU µs"}
-		claims[after("WAL per event", i)] = benchCell{"debezium-cost", contender, "WAL bytes"}
+		claims[after("PostgreSQL's CPU time to insert", i)] = benchCell{"debezium-cost", contender, "CPU µs"}
+		claims[after("WAL to insert", i)] = benchCell{"debezium-cost", contender, "WAL bytes"}
 	}
 	readme := read(t, "README.md")
 	page := read(t, "docs/performance.md")
