@@ -101,6 +101,8 @@ func (o *observed) person() string {
 
 func (o *observed) predicted() bool {
 	switch person := o.person(); {
+	case o.prediction == "no: schema relay_state does not exist": // doctor names the cause, and the refusal its effect
+		return person == forPrivileges
 	case strings.HasPrefix(o.prediction, "no: "):
 		return o.prediction == "no: "+o.refusal
 	case strings.HasPrefix(o.prediction, "yes, unless the ids"):

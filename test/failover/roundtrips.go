@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	mostRoundTrips = 101
+	mostRoundTrips = 102 // one of them reads the time of the rollback, for its alert
 	// The short path also looks up two indexes, samples the ids, fetches rows by id, and stores the duty to sweep.
 	shortPathTrips = 12
 )
