@@ -32,7 +32,7 @@ type outgoing struct {
 	estimated bool // late counts an event by its creation time
 
 	untimed, unnumbered int  // events without a commit time of their own, and without a sequence
-	guessed             bool // nothing shows the order of some rows of one statement
+	guessed             bool // nothing shows the order of some rows of one transaction
 }
 
 // writers maps the xmin of delivered rows to the commit time of their events, or to rewritten if they have several.
@@ -75,53 +75,6 @@ type event struct {
 	doubtful  bool   // see publisher.Supply.Doubtful
 }
 
-// rank orders the events. The rows of one statement share their order, and with DEFAULT now() their created_at, too.
-type rank struct {
-	earlier bool // the row predates the slot
-	order   rowset.Order
-	created int64
-	serial  int64 // the id, if a sequence issues it
-	heap    uint32
-	block   uint32
-	line    uint16
-}
-
-// compare orders two ranks, apart from where the rows are stored. The rows that predate the slot come first.
-func (t rank) compare(u rank) int {
-	byCommit := t.order.Compare(u.order)
-	byColumns := cmp.Or(cmp.Compare(t.created, u.created), cmp.Compare(t.serial, u.serial))
-	switch {
-	case t.earlier && u.earlier: // a polling job updates the rows that it leases or retries, which hides their commits
-		return cmp.Or(byColumns, byCommit)
-	case t.earlier:
-		return -1
-	case u.earlier:
-		return 1
-	}
-	return cmp.Or(byCommit, byColumns)
-}
-
-func byRank(a, b event) int {
-	t, u := a.rank, b.rank
-	return cmp.Or(t.compare(u), cmp.Compare(t.heap, u.heap), cmp.Compare(t.block, u.block), cmp.Compare(t.line, u.line))
-}
-
-// guessed reports whether the order of some events is a guess: two of them have the same rank, and lie on different
-// pages. Within a page the rows follow the order of the inserts, but a small row can go to an earlier page than its
-// predecessor.
-func guessed(events *extsort.Sorter[event]) (bool, error) {
-	sorted := events.Sorted()
-	for sorted.Peek() != nil {
-		t := sorted.Pop().rank
-		next := sorted.Peek()
-		tied := next != nil && t.compare(next.rank) == 0
-		if tied && (t.heap != next.rank.heap || t.block != next.rank.block) {
-			return true, nil
-		}
-	}
-	return false, sorted.Err()
-}
-
 // choose returns the events that a repair sends, in the order of sending: the missing ones, those that a lost slot has
 // left in doubt, and the earlier and unknown ones that meet the SQL condition where. Each must also meet the SQL
 // condition only. An empty where adds none, and an empty only excludes none. The caller closes the events.
@@ -138,9 +91,13 @@ func (c *comparison) choose(ctx context.Context, conn *pgx.Conn, where, only str
 		chosen:    &outgoing{events: extsort.New(byRank, false)},
 		serialIDs: ids.name != "",
 		seed:      maphash.MakeSeed(),
+		replayed:  newReplayedEvents(),
 		ranked:    extsort.New(byAggregateAndRank, false),
 		numbered:  extsort.New(byAggregateAndNumber, false),
+
+		replayedUntil: replayedUntil(c.State.State),
 	}
+	defer ch.replayed.close()
 	defer ch.ranked.Close()
 	defer ch.numbered.Close()
 	if err := ch.collect(ctx, where, only); err != nil {
@@ -156,6 +113,9 @@ type chooser struct {
 	chosen    *outgoing
 	serialIDs bool         // a sequence issues the ids
 	seed      maphash.Seed // for event.aggregate
+	// replayed has the events up to the time replayedUntil, until collect has read all rows of their transactions.
+	replayed      replayedEvents
+	replayedUntil int64
 	// Both have the events with a number, until rankByNumbers adds them to the chosen ones.
 	ranked, numbered *extsort.Sorter[event]
 }
@@ -183,6 +143,9 @@ func (ch *chooser) collect(ctx context.Context, where, only string) (err error) 
 			return err
 		}
 	}
+	if err := ch.replayed.drain(ch.keep); err != nil {
+		return err
+	}
 	if err := ch.rankByNumbers(); err != nil {
 		return err
 	}
@@ -194,8 +157,7 @@ func (ch *chooser) collect(ctx context.Context, where, only string) (err error) 
 }
 
 // add chooses a row's event for sending, unless it can never be stored. It counts the event, and gives it its rank in
-// the order of sending. An event with a number in its aggregate waits in ch.ranked and ch.numbered, until rankByNumbers
-// adds it to the chosen ones.
+// the order of sending.
 func (ch *chooser) add(a reconcile.Verdict, order rowset.Order, ev *outbox.Event) {
 	if ch.from.rules.Judge(ev) != nil {
 		return
@@ -218,12 +180,23 @@ func (ch *chooser) add(a reconcile.Verdict, order rowset.Order, ev *outbox.Event
 		e.rank.serial, _ = strconv.ParseInt(ev.ID, 10, 64) // the column is an integer
 	}
 	e.number, _ = strconv.ParseInt(ev.Sequence, 10, 64)
+	e.aggregate = maphash.String(ch.seed, ev.AggregateID)
+	replayed := e.rank.mayBeReplayed(ch.replayedUntil, ch.from.Rows.Tables[a.Source].Zoneless)
+	if replayed && !e.rank.earlier { // the rows from before the slot go by their columns anyway
+		ch.replayed.add(e)
+		return
+	}
+	ch.keep(e)
+}
+
+// keep adds an event to the chosen ones. An event with a number in its aggregate waits in ch.ranked and ch.numbered,
+// until rankByNumbers adds it.
+func (ch *chooser) keep(e event) {
 	if e.number == 0 {
 		ch.chosen.unnumbered++
 		ch.chosen.events.Add(e)
 		return
 	}
-	e.aggregate = maphash.String(ch.seed, ev.AggregateID)
 	ch.ranked.Add(e)
 	ch.numbered.Add(e)
 }
@@ -314,7 +287,7 @@ func (c *comparison) keepsCommitOrder(s *outgoing) bool {
 		return false
 	case c.planRewritten: // a row was updated or rewritten after an earlier attempt had planned its event
 		return false
-	case s.guessed: // only their pages order two rows of one statement
+	case s.guessed: // nothing shows the order of two rows of one transaction
 		return false
 	}
 	return s.counts[verdict.Earlier] == 0 // the rows from before the slot are sent by created_at

@@ -53,7 +53,7 @@ type Plan struct {
 	Slot   bool // the slot is gone, and is made again behind the events
 	// Exact means that the events keep the order of their commits. Otherwise some have no commit timestamp or were
 	// rewritten, and the events of concurrent transactions or of savepoints can swap places; or nothing shows the order
-	// of the rows of one statement; or some are Earlier.
+	// of the rows of one statement, or of a transaction that PostgreSQL may have replayed; or some are Earlier.
 	Exact bool
 	// Single means that the stream takes no batches. Then events that the relay stores meanwhile can change places, and
 	// those of the repair, too.

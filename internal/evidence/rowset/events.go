@@ -34,17 +34,24 @@ type EventReader struct {
 // for the commit time, and concurrent transactions can swap places.
 type Order struct {
 	Committed int64 // Unix microseconds; 0 if not known
-	age       int32 // of the subtransaction, in transactions
-	command   int32 // counts through all subtransactions
+	Age       int32 // of the subtransaction, in transactions
+	// Command is cmin, which counts through all subtransactions. 0 is the first command, or one that WAL replay has lost.
+	Command int32
 }
 
-// Compare orders two rows. Those with the same commit time are taken to be of one transaction, whose subtransactions
-// have different ages, so only the command counts. Otherwise the earlier commit comes first, and then the greater age.
+// SameTransaction reports whether two rows are taken to be of one transaction. Its subtransactions share the commit
+// time and have different ages, so without commit times each counts as a transaction.
+func (o Order) SameTransaction(p Order) bool {
+	return o.Committed == p.Committed && (o.Committed != 0 || o.Age == p.Age)
+}
+
+// Compare orders two rows. Within a transaction only the command counts. Otherwise the earlier commit comes first, and
+// then the greater age.
 func (o Order) Compare(p Order) int {
-	if o.Committed != 0 && o.Committed == p.Committed {
-		return cmp.Compare(o.command, p.command)
+	if o.SameTransaction(p) {
+		return cmp.Compare(o.Command, p.Command)
 	}
-	return cmp.Or(cmp.Compare(o.Committed, p.Committed), cmp.Compare(p.age, o.age), cmp.Compare(o.command, p.command))
+	return cmp.Or(cmp.Compare(o.Committed, p.Committed), cmp.Compare(p.Age, o.Age))
 }
 
 const eventOID = 1 // of the first outbox table, in the messages for the decoder
@@ -149,7 +156,7 @@ func (r *EventReader) Next(ev *outbox.Event) (index int, o Order, more bool, err
 	for r.rows != nil && r.rows.Next() {
 		values := r.rows.RawValues()
 		rest := values[2*r.columns:] // the five values after the columns: see NewEventReader
-		o = Order{Committed: n(rest[0]), age: int32(n(rest[1])), command: int32(n(rest[2]))}
+		o = Order{Committed: n(rest[0]), Age: int32(n(rest[1])), Command: int32(n(rest[2]))}
 		table := uint32(n(rest[3]))
 		index = int(n(rest[4]))
 		_, err = r.decoder.Insert(r.insertMessage(table, values), ev)

@@ -13,12 +13,12 @@ import (
 func TestOrderIsThatOfTheCommits(t *testing.T) {
 	t.Parallel()
 	for name, list := range map[string][]Order{
-		"an older transaction commits later": {{Committed: 1, age: 1, command: 5}, {Committed: 2, age: 9}},
+		"an older transaction commits later": {{Committed: 1, Age: 1, Command: 5}, {Committed: 2, Age: 9}},
 		"subtransactions of one transaction": {
-			{Committed: 1, age: 9}, {Committed: 1, age: 8, command: 1}, {Committed: 1, age: 9, command: 2},
+			{Committed: 1, Age: 9}, {Committed: 1, Age: 8, Command: 1}, {Committed: 1, Age: 9, Command: 2},
 		},
-		"without commit times":       {{age: 9, command: 1}, {age: 9, command: 2}, {age: 8}},
-		"before commit times are on": {{age: 1}, {Committed: 1, age: 9}},
+		"without commit times":       {{Age: 9, Command: 1}, {Age: 9, Command: 2}, {Age: 8}},
+		"before commit times are on": {{Age: 1}, {Committed: 1, Age: 9}},
 	} {
 		for i, a := range list {
 			for j, b := range list {
