@@ -91,12 +91,12 @@ func (c *comparison) choose(ctx context.Context, conn *pgx.Conn, where, only str
 		chosen:    &outgoing{events: extsort.New(byRank, false)},
 		serialIDs: ids.name != "",
 		seed:      maphash.MakeSeed(),
-		replayed:  newReplayedEvents(),
 		ranked:    extsort.New(byAggregateAndRank, false),
 		numbered:  extsort.New(byAggregateAndNumber, false),
 
 		replayedUntil: replayedUntil(c.State.State),
 	}
+	ch.replayed = newReplayedEvents(ch.keep)
 	defer ch.replayed.close()
 	defer ch.ranked.Close()
 	defer ch.numbered.Close()
@@ -143,7 +143,7 @@ func (ch *chooser) collect(ctx context.Context, where, only string) (err error) 
 			return err
 		}
 	}
-	if err := ch.replayed.drain(ch.keep); err != nil {
+	if err := ch.replayed.inferCommands(); err != nil {
 		return err
 	}
 	if err := ch.rankByNumbers(); err != nil {
@@ -181,8 +181,7 @@ func (ch *chooser) add(a reconcile.Verdict, order rowset.Order, ev *outbox.Event
 	}
 	e.number, _ = strconv.ParseInt(ev.Sequence, 10, 64)
 	e.aggregate = maphash.String(ch.seed, ev.AggregateID)
-	replayed := e.rank.mayBeReplayed(ch.replayedUntil, ch.from.Rows.Tables[a.Source].Zoneless)
-	if replayed && !e.rank.earlier { // the rows from before the slot go by their columns anyway
+	if e.rank.mayBeReplayed(ch.replayedUntil, ch.from.Rows.Tables[a.Source].Zoneless) {
 		ch.replayed.add(e)
 		return
 	}

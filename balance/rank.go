@@ -2,6 +2,7 @@ package balance
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/relay/relay/internal/evidence/extsort"
 	"github.com/relay/relay/internal/evidence/rowset"
@@ -22,7 +23,7 @@ type rank struct {
 // compare orders two ranks, apart from where the rows are stored. The rows that predate the slot come first.
 func (t rank) compare(u rank) int {
 	byCommit := t.order.Compare(u.order)
-	byColumns := t.compareColumns(u)
+	byColumns := cmp.Or(cmp.Compare(t.created, u.created), cmp.Compare(t.serial, u.serial))
 	switch {
 	case t.earlier && u.earlier: // a polling job updates the rows that it leases or retries, which hides their commits
 		return cmp.Or(byColumns, byCommit)
@@ -32,10 +33,6 @@ func (t rank) compare(u rank) int {
 		return 1
 	}
 	return cmp.Or(byCommit, byColumns)
-}
-
-func (t rank) compareColumns(u rank) int {
-	return cmp.Or(cmp.Compare(t.created, u.created), cmp.Compare(t.serial, u.serial))
 }
 
 func (t rank) samePage(u rank) bool { return t.heap == u.heap && t.block == u.block }
@@ -59,15 +56,17 @@ func guessed(events *extsort.Sorter[event]) (bool, error) {
 }
 
 // evidentlyBefore reports whether the rows show that t belongs before next, which follows it in the order of sending.
-// Within a page the rows follow the order of the inserts, but a small row can go to an earlier page than its
-// predecessor, so the order of pages shows nothing.
+// A small row can go to an earlier page than its predecessor, so the order of pages shows nothing. The lines of a page
+// follow the inserts, unless vacuum has freed one between them.
 func (t rank) evidentlyBefore(next rank) bool {
 	lacksCommand := t.order.SameTransaction(next.order) && (t.inferred || next.inferred)
 	if !lacksCommand {
 		return t.compare(next) < 0 || t.samePage(next)
 	}
-	if t.samePage(next) { // if lines and columns disagree, the application sets created_at, or vacuum has freed a line
-		return t.line < next.line && t.compareColumns(next) <= 0
+	// Each sign can mislead, so one must be for this order, and none against it.
+	signs := []int{cmp.Compare(t.created, next.created), cmp.Compare(t.serial, next.serial)}
+	if t.samePage(next) {
+		signs = append(signs, cmp.Compare(t.line, next.line))
 	}
-	return t.compareColumns(next) < 0
+	return slices.Contains(signs, -1) && !slices.Contains(signs, 1)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/internal/evidence/extsort"
+	"github.com/relay/relay/internal/evidence/rowset"
 	"github.com/relay/relay/slot"
 )
 
@@ -25,8 +26,8 @@ func replayedUntil(s slot.State) int64 {
 	return s.Started.UnixMicro()
 }
 
-// mayBeReplayed reports whether a row may be no younger than until. Without a commit time it goes by created_at, unless
-// that lacks a time zone.
+// mayBeReplayed reports whether a row may have been committed by the time until. Without a commit time it goes by
+// created_at, unless that lacks a time zone.
 func (t rank) mayBeReplayed(until int64, zoneless bool) bool {
 	if t.order.Committed != 0 {
 		return t.order.Committed <= until
@@ -40,45 +41,51 @@ func (t rank) mayBeReplayed(until int64, zoneless bool) bool {
 // those that were on disk already, keep theirs. The commands of six inserts can thus be 0, 1, 2, 0, 4, 0. The rows that
 // have a command stay in its order, and the others are placed between them.
 type replayedEvents struct {
+	keep    func(event)            // gets each event once its command is settled
 	known   *extsort.Sorter[event] // their command is not 0
 	unknown *extsort.Sorter[event]
 }
 
-func newReplayedEvents() replayedEvents {
-	return replayedEvents{known: extsort.New(byRank, false), unknown: extsort.New(byRank, false)}
+func newReplayedEvents(keep func(event)) replayedEvents {
+	return replayedEvents{keep: keep, known: extsort.New(byRank, false), unknown: extsort.New(byRank, false)}
 }
 
 func (r replayedEvents) add(e event) {
-	if e.rank.order.Command == 0 {
+	switch {
+	case e.rank.earlier: // the rows from before the slot are sorted by their columns, and not by transaction
+		r.keep(e)
+	case e.rank.order.Command == 0:
 		r.unknown.Add(e)
-		return
+	default:
+		r.known.Add(e)
+		r.keep(e)
 	}
-	r.known.Add(e)
 }
 
-// drain passes all events to keep, and frees their memory and files. An event without a command gets that of the last
-// known event which its transaction has inserted before it, and so ranks as a further row of that statement.
-func (r replayedEvents) drain(keep func(event)) error {
+// inferCommands keeps the events without a command, and then closes r. Each gets the command of the last known event
+// which its transaction has inserted before it, and so ranks as a further row of that statement.
+func (r replayedEvents) inferCommands() error {
 	defer r.close()
-	known := r.known.Sorted()
 	unknown := r.unknown.Sorted()
-	var last event // of the known ones
+	known := r.known.Sorted()
+	ahead := r.known.Sorted() // reads each transaction before known does
 	for unknown.Peek() != nil {
-		e := unknown.Pop()
-		for known.Peek() != nil && precedes(known.Peek().rank, e.rank) {
-			last = known.Pop()
-			keep(last)
+		transaction := unknown.Peek().rank.order
+		skipTo(ahead, transaction)
+		skipTo(known, transaction)
+		trustsColumns := columnsFollowCommands(ahead, transaction)
+		var command int32
+		for isAt(unknown, transaction) {
+			e := unknown.Pop()
+			for trustsColumns && isAt(known, transaction) && insertedBefore(known.Peek().rank, e.rank) {
+				command = known.Pop().rank.order.Command
+			}
+			e.rank.order.Command = command
+			e.rank.inferred = true
+			r.keep(e)
 		}
-		if last.rank.order.SameTransaction(e.rank.order) {
-			e.rank.order.Command = last.rank.order.Command
-		}
-		e.rank.inferred = true
-		keep(e)
 	}
-	for known.Peek() != nil {
-		keep(known.Pop())
-	}
-	return cmp.Or(known.Err(), unknown.Err())
+	return cmp.Or(unknown.Err(), known.Err(), ahead.Err())
 }
 
 func (r replayedEvents) close() {
@@ -86,17 +93,41 @@ func (r replayedEvents) close() {
 	r.unknown.Close()
 }
 
-// precedes reports whether a row with a command goes before a row without one.
-func precedes(known, unknown rank) bool {
-	byColumns := known.compareColumns(unknown)
-	switch {
-	case !known.order.SameTransaction(unknown.order):
-		return known.order.Compare(unknown.order) < 0
-	case known.samePage(unknown):
-		return known.line < unknown.line
-	case byColumns != 0:
+// skipTo passes the events that were committed before a transaction, whose command must be 0.
+func skipTo(events *extsort.Cursor[event], transaction rowset.Order) {
+	for events.Peek() != nil && events.Peek().rank.order.Compare(transaction) < 0 {
+		events.Pop()
+	}
+}
+
+// isAt reports whether the next event is of a transaction.
+func isAt(events *extsort.Cursor[event], transaction rowset.Order) bool {
+	return events.Peek() != nil && events.Peek().rank.order.SameTransaction(transaction)
+}
+
+// columnsFollowCommands reads the known events of a transaction, and reports whether their columns have the order of
+// their commands. If not, the application sets the columns, and they cannot place the other events.
+func columnsFollowCommands(known *extsort.Cursor[event], transaction rowset.Order) bool {
+	for isAt(known, transaction) {
+		t := known.Pop().rank
+		if isAt(known, transaction) && byInsertColumns(t, known.Peek().rank) > 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// byInsertColumns orders two rows of one transaction. A session draws serial ids in order, whatever their created_at.
+func byInsertColumns(t, u rank) int {
+	return cmp.Or(cmp.Compare(t.serial, u.serial), cmp.Compare(t.created, u.created))
+}
+
+// insertedBefore reports whether a row with a command goes before a row of its transaction without one.
+func insertedBefore(known, unknown rank) bool {
+	if byColumns := byInsertColumns(known, unknown); byColumns != 0 {
 		return byColumns < 0
 	}
-	// This is a guess. A table mostly fills its pages in order; between tables, 0 is taken to be the first command.
-	return known.heap == unknown.heap && known.block < unknown.block
+	// A table mostly fills its pages in order. Nothing orders two tables, so there 0 is taken to be the first command.
+	byPosition := cmp.Or(cmp.Compare(known.block, unknown.block), cmp.Compare(known.line, unknown.line))
+	return known.heap == unknown.heap && byPosition < 0
 }

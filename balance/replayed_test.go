@@ -61,13 +61,13 @@ func TestWhichRowMayBeReplayed(t *testing.T) {
 // sendReplayed takes rows in the order of their inserts, and returns their indexes in the order of sending.
 func sendReplayed(t *testing.T, rows []rank) (sent []int64, guess bool) {
 	t.Helper()
-	replayed := newReplayedEvents()
+	chosen := extsort.New(byRank, false)
+	defer chosen.Close()
+	replayed := newReplayedEvents(chosen.Add)
 	for i, row := range slices.Backward(rows) {
 		replayed.add(event{rank: row, number: int64(i)})
 	}
-	chosen := extsort.New(byRank, false)
-	defer chosen.Close()
-	if err := replayed.drain(chosen.Add); err != nil {
+	if err := replayed.inferCommands(); err != nil {
 		t.Fatal(err)
 	}
 	for sorted := chosen.Sorted(); sorted.Peek() != nil; {
@@ -132,8 +132,8 @@ func TestReplayedRowsAreInOrderUnlessThatIsCalledAGuess(t *testing.T) {
 	}
 }
 
-// Each list is one transaction, in the order of its inserts.
-func TestReplayedRowsWhoseColumnsShowNoOrder(t *testing.T) {
+// Each list is in the order of its inserts.
+func TestReplayedRowsWithMissingOrContrarySigns(t *testing.T) {
 	t.Parallel()
 	command := func(id int32) rowset.Order { return rowset.Order{Committed: 1, Command: id} }
 	for name, c := range map[string]struct {
@@ -144,8 +144,21 @@ func TestReplayedRowsWhoseColumnsShowNoOrder(t *testing.T) {
 		"known commands overrule created_at": {
 			[]rank{{order: command(1), created: 2, block: 2}, {order: command(2), created: 1}}, []int64{0, 1}, false,
 		},
-		"the first line of a page stays before a backdated row": {
-			[]rank{{order: command(0), created: 2, line: 1}, {order: command(1), created: 1, line: 2}}, []int64{0, 1}, true,
+		"known commands show that created_at is no guide": {
+			[]rank{{order: command(0), created: 3}, {order: command(1), created: 2, block: 1}, {order: command(2), created: 1, block: 2}},
+			[]int64{0, 1, 2},
+			true,
+		},
+		"a serial id overrules created_at": {
+			[]rank{{order: command(0), serial: 1, created: 2}, {order: command(1), serial: 2, created: 1, block: 1}}, []int64{0, 1}, true,
+		},
+		"vacuum has freed a line between two inserts": {
+			[]rank{{order: command(0), created: 1, line: 7}, {order: command(1), created: 2, line: 2}}, []int64{0, 1}, true,
+		},
+		"a polling job has updated an earlier row afterwards": {
+			[]rank{{earlier: true, order: rowset.Order{Committed: 2}}, {order: command(1), created: 1}, {order: command(0), created: 2}},
+			[]int64{0, 1, 2},
+			false,
 		},
 		"a backdated row has lost its command": {
 			[]rank{{order: command(1), created: 2, line: 1}, {order: command(0), created: 1, line: 2}}, []int64{1, 0}, true,

@@ -27,14 +27,17 @@ func TestRepairKeepsTheOrderWithinATransaction(t *testing.T) {
 		rowBytes    int
 		exact       bool
 	}{
-		"a crash":                           {crashes, "on", atInsert, manyPages, true},
-		"a failover":                        {failsOver, "on", atInsert, manyPages, true},
-		"a crash, and then a clean restart": {crashesAndRestarts, "on", atInsert, manyPages, true},
-		"a crash without commit times":      {crashes, "off", atInsert, manyPages, false},
-		"equal times on one page":           {crashes, "on", atBegin, onePage, true},
-		"equal times on several pages":      {crashes, "on", atBegin, manyPages, false},
-		"equal times without a replay":      {keepsRunning, "on", atBegin, pageEach, true},
-		"backdated rows without a replay":   {keepsRunning, "on", descending, pageEach, true},
+		"a crash":                                 {crashes, "on", atInsert, manyPages, true},
+		"a failover":                              {failsOver, "on", atInsert, manyPages, true},
+		"a crash, and then a clean restart":       {crashesAndRestarts, "on", atInsert, manyPages, true},
+		"a crash without commit times":            {crashes, "off", atInsert, manyPages, false},
+		"equal times on one page":                 {crashes, "on", atBegin, onePage, true},
+		"equal times on several pages":            {crashes, "on", atBegin, manyPages, false},
+		"backdated rows and a clean restart":      {restartsCleanly, "on", descending, pageEach, false},
+		"a crash with local times east of UTC":    {crashesWithLocalTimes, "off", atInsert + " AT TIME ZONE INTERVAL '9 h'", manyPages, false},
+		"a crash with numbered, backdated events": {crashesWithNumbers, "on", descending, manyPages, false},
+		"equal times without a replay":            {keepsRunning, "on", atBegin, pageEach, true},
+		"backdated rows without a replay":         {keepsRunning, "on", descending, pageEach, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -81,6 +84,22 @@ func crashes(s *fixture.Scene, pg *sandbox.Postgres) {
 	writeAcrossCheckpoint(s)
 	stopAndStart(s, pg, sandbox.Immediate)
 	expectLostCommands(s)
+}
+
+func crashesWithLocalTimes(s *fixture.Scene, pg *sandbox.Postgres) {
+	s.Exec(`ALTER TABLE outbox ALTER created_at TYPE timestamp USING created_at AT TIME ZONE 'UTC'`)
+	crashesAndRestarts(s, pg)
+}
+
+func crashesWithNumbers(s *fixture.Scene, pg *sandbox.Postgres) {
+	s.Exec(`CREATE SEQUENCE version;
+		ALTER TABLE outbox ALTER aggregate_id SET DEFAULT 'one', ALTER sequence SET DEFAULT nextval('version')`)
+	crashes(s, pg)
+}
+
+func restartsCleanly(s *fixture.Scene, pg *sandbox.Postgres) {
+	writeAcrossCheckpoint(s)
+	stopAndStart(s, pg, sandbox.Fast)
 }
 
 // After the second start, the server no longer shows that it has replayed anything.
