@@ -39,7 +39,8 @@ func (t rank) mayBeReplayed(until int64, zoneless bool) bool {
 //
 // The WAL record of an insert has no command id, so replay sets cmin to 0. Only the rows in a full-page image, and
 // those that were on disk already, keep theirs. The commands of six inserts can thus be 0, 1, 2, 0, 4, 0. The rows that
-// have a command stay in its order, and the others are placed between them.
+// have a command stay in its order, and the others are placed between them, as far as their columns and positions
+// allow.
 type replayedEvents struct {
 	keep    func(event)            // gets each event once its command is settled
 	known   *extsort.Sorter[event] // their command is not 0
@@ -62,8 +63,9 @@ func (r replayedEvents) add(e event) {
 	}
 }
 
-// inferCommands keeps the events without a command, and then closes r. Each gets the command of the last known event
-// which its transaction has inserted before it, and so ranks as a further row of that statement.
+// inferCommands passes the events without a command to keep, and then closes r. Each gets the command of the last known
+// event that seems to have been inserted before it, and so ranks as a further row of that statement. If the columns of
+// a transaction's known events contradict their commands, its other events keep the command 0, and so go first.
 func (r replayedEvents) inferCommands() error {
 	defer r.close()
 	unknown := r.unknown.Sorted()
@@ -118,6 +120,7 @@ func columnsFollowCommands(known *extsort.Cursor[event], transaction rowset.Orde
 }
 
 // byInsertColumns orders two rows of one transaction. A session draws serial ids in order, whatever their created_at.
+// The rows without a command are still ordered among themselves by created_at first: see rank.compare.
 func byInsertColumns(t, u rank) int {
 	return cmp.Or(cmp.Compare(t.serial, u.serial), cmp.Compare(t.created, u.created))
 }

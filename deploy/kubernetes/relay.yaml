@@ -103,8 +103,9 @@ spec:
               mountPath: /etc/relay
               readOnly: true
             # Comparisons sort here. On an indexed outbox a leader works in slices, which need tens of MB. A comparison of all
-            # rows, as in the repair Jobs, needs up to 250 bytes an event, so raise ephemeral-storage above 4 million events:
-            # see docs/sizing.md. The volume has no sizeLimit, since exceeding one would evict the relay.
+            # rows, as in the repair Jobs, needs up to 250 bytes an event, and more for each event that it sends, so raise
+            # ephemeral-storage above 4 million events: see docs/sizing.md. The volume has no sizeLimit, since exceeding one
+            # would evict the relay.
             - name: tmp
               mountPath: /tmp
       volumes:

@@ -257,7 +257,7 @@ func planText(style human.OutputStyle, c common, p balance.Plan) string {
 	if p.Send > p.Earlier && !p.Exact {
 		line("perhaps swap events of concurrent transactions or of savepoints: their commit times are not known (track_commit_timestamp " +
 			"was off, or the rows were rewritten), or nothing orders the rows of one statement, " +
-			"or of one transaction that may be older than PostgreSQL's last restart or failover; " +
+			"or of one transaction that PostgreSQL may have replayed from its WAL; " +
 			"events of one aggregate keep the order of the column sequence, if that has their numbers")
 	}
 	if p.Send > 0 && p.Single {
