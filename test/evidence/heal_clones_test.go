@@ -50,6 +50,41 @@ func TestSecondPrimaryIsRefused(t *testing.T) {
 	queue.Must(harness.Difference(fixture.EventIDs(4, 5), remaining(queue, 3)))
 }
 
+// The former leader stores an event after the promotion, although it was committed before. A work queue keeps only the
+// time of storing, so that looks like a second primary. The refusal must lose nothing.
+func TestLateEventOfAFormerLeaderNeedsATakeOver(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	p := harness.StartStandbyPair(t, sandbox.PG(t).Major())
+	s := fixture.NewScene(t, harness.Config{Postgres: p.Primary, Stream: harness.AsWorkQueue})
+	s.Deliver(2, fixture.NoAudit)
+	s.Stop()
+	s.Write(1)
+	former := s.Conn
+	promoted := p.Connect(t, s.Database)
+	end := s.Text(`pg_current_wal_flush_lsn()`)
+	s.Conn = promoted
+	s.Await(`pg_last_wal_replay_lsn() >= $1::text::pg_lsn`, end)
+	p.Promote(t, s.World, promoted)
+	s.Await(`EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'walwriter')`)
+
+	s.Conn = former
+	s.Run(fixture.NoAudit, "--database-url="+s.Database)
+	s.Stop()
+	s.Consume(0)
+	s.AwaitAge(200 * time.Millisecond) // the duplicate window has passed
+	harness.StopPostgres(t, p.Primary, sandbox.Fast)
+	defer func() { s.Must(p.Primary.Start(t.Context())) }() // the clean-up drops the database there
+
+	s.Conn = promoted
+	s.Write(1)
+	there := "--database-url=" + p.On(s.Database)
+	refusal := exits5(s, "this is a clone or a second primary", fixture.Healing, there)
+	followFix(s, refusal, there)
+	s.Deliver(1, fixture.Healing, there)
+	s.Must(harness.Difference(fixture.EventIDs(3, 5), remaining(s, 3))) // the late event is in doubt, and is sent again
+}
+
 // The clone has a row for each id that production has delivered since, so no message lacks one.
 func TestCloneWithTheSameSerialIDsIsRefused(t *testing.T) {
 	t.Parallel()
