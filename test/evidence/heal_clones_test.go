@@ -50,8 +50,9 @@ func TestSecondPrimaryIsRefused(t *testing.T) {
 	queue.Must(harness.Difference(fixture.EventIDs(4, 5), remaining(queue, 3)))
 }
 
-// The former leader stores an event after the promotion, although it was committed before. A work queue keeps only the
-// time of storing, so that looks like a second primary. The refusal must lose nothing.
+// An event from before the promotion is stored after it. A frozen leader can do that, and so can the original of a
+// clone that has a backlog. A work queue keeps the same evidence of both, so relay must refuse, although a row
+// explains the hole. The take-over must lose nothing.
 func TestLateEventOfAFormerLeaderNeedsATakeOver(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

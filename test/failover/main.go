@@ -16,8 +16,9 @@
 // With --short-path, relay is built to treat every table as a large one. Backdated rows then commit during the outage, and a
 // second failover follows half of the first ones. With --migrations, an ALTER TABLE without a lock_timeout meets the repairs and
 // the last verify while they have locked the outbox, and mostly NATS is silent until it has ended.
-// The second failover can rarely fail a run with "a clone or a second primary": if the frozen leader still holds events, it
-// stores them after the promotion. See "Refusals" in docs/reference/repair.md.
+// With --short-path, a run can rarely fail with "a clone or a second primary": the frozen leader stores an event after
+// a promotion, and a message without a receipt leaves the stream before the repair. See "Refusals" in
+// docs/reference/repair.md.
 //
 // The second part runs two-node Patroni clusters, and says how to get Patroni, etcd and a full PostgreSQL if they are missing.
 // It fails if an event is lost, duplicated or reordered, if a relay exits, if delivery does not resume, or if a commit is
