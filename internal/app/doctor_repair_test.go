@@ -32,7 +32,8 @@ func (w *world) check(flags, about string) (worst finding.Finding) {
 	return worst
 }
 
-// tightWorld has a server of its own, with room for two slots, and a role with the checklist's privileges.
+// tightWorld has a server of its own, with room for two slots, and a role with the checklist's privileges. Its
+// methods return only when the commands that they have run hold no connection and no temporary slot.
 type tightWorld struct {
 	*world
 	pg   *sandbox.Postgres
@@ -49,9 +50,10 @@ func newTightWorld(t *testing.T) tightWorld {
 	w.exec(`GRANT SELECT, DELETE ON outbox TO ` + w.role)
 	leader := w.start(strings.Fields("run " + repairFlags)...)
 	sandbox.WaitFor(t, 20*time.Second, "the leader records its flags", func() (bool, error) {
-		return w.check("--production", "automatic_repair").Text != "", errors.New(leader.log.String())
+		return w.world.check("--production", "automatic_repair").Text != "", errors.New(leader.log.String())
 	})
 	leader.stop()
+	w.awaitSessions()
 	return w
 }
 
@@ -61,20 +63,31 @@ func (w tightWorld) script(sql string) {
 	w.world.script(strings.NewReplacer("{role}", w.role, "{database}", w.conn.Config().Database).Replace(sql))
 }
 
-// awaitSessions waits until the sessions of earlier commands have ended, which count against a connection limit.
+// awaitSessions waits until the sessions of earlier commands have ended. A session outlives its client by a moment, in
+// which it counts against a connection limit and keeps its temporary slot, such as the copy that doctor reads.
 func (w tightWorld) awaitSessions() {
 	w.t.Helper()
+	// PostgreSQL 14 drops a temporary slot only after its session has left pg_stat_activity.
+	const endedSQL = `SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE usename = $1)
+		AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE temporary AND slot_type = 'logical')`
 	sandbox.WaitFor(w.t, 20*time.Second, "the role's sessions end", func() (ended bool, err error) {
-		err = w.conn.QueryRow(w.t.Context(), `SELECT count(*) = 0 FROM pg_stat_activity WHERE usename = $1`, w.role).Scan(&ended)
+		err = w.conn.QueryRow(w.t.Context(), endedSQL, w.role).Scan(&ended)
 		return ended, err
 	})
+}
+
+// check is [world.check], and waits for the end of doctor's sessions.
+func (w tightWorld) check(flags, about string) finding.Finding {
+	w.t.Helper()
+	worst := w.world.check(flags, about)
+	w.awaitSessions()
+	return worst
 }
 
 // repairUntil loses the slot and an event, and runs relays until one of them or PostgreSQL has logged a text. It then
 // stops them, and reports whether there is a slot again.
 func (w tightWorld) repairUntil(relays int, text string) (repaired bool) {
 	w.t.Helper()
-	w.awaitSessions()
 	w.exec(`SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1`, w.slot)
 	w.insert(1)
 	earlier, err := w.pg.Log()
@@ -105,14 +118,13 @@ func (w tightWorld) repairs() {
 	w.t.Helper()
 	w.repairUntil(2, "the slot was lost, and is recreated")
 	shows(w.t, w.must("verify"), "BALANCED")
+	w.awaitSessions()
 }
 
 // predicts checks that both of doctor's lines on the automatic repair agree, and returns that of --production.
 func (w tightWorld) predicts(works bool, says string) finding.Finding {
 	w.t.Helper()
-	w.awaitSessions()
 	verdict := w.check("--production", "automatic_repair")
-	w.awaitSessions()
 	prediction := w.check("", "failover_repair").Text
 	level := finding.Fail
 	if works {
@@ -192,7 +204,6 @@ func TestDoctorOnlyWarnsOfALimitThatDelaysTheRepair(t *testing.T) {
 	sandbox.Full(t)
 	w := newTightWorld(t)
 	w.script(fmt.Sprint(`ALTER ROLE {role} CONNECTION LIMIT `, w.connectionsNeeded()-1))
-	w.awaitSessions()
 	if got := w.check("--production", "automatic_repair"); got.Level != finding.Warn || !strings.Contains(got.Text, "takes longer") {
 		t.Errorf("doctor says %+v", got)
 	}
