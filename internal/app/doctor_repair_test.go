@@ -32,8 +32,8 @@ func (w *world) check(flags, about string) (worst finding.Finding) {
 	return worst
 }
 
-// tightWorld has a server of its own, with room for two slots, and a role with the checklist's privileges. Its
-// methods return only when the commands that they have run hold no connection and no temporary slot.
+// tightWorld has a server of its own, with room for two slots, and a role with the checklist's privileges. Slots
+// and connections are scarce there, so every command must be followed by awaitSessions.
 type tightWorld struct {
 	*world
 	pg   *sandbox.Postgres
@@ -67,7 +67,8 @@ func (w tightWorld) script(sql string) {
 // which it counts against a connection limit and keeps its temporary slot, such as the copy that doctor reads.
 func (w tightWorld) awaitSessions() {
 	w.t.Helper()
-	// PostgreSQL 14 drops a temporary slot only after its session has left pg_stat_activity.
+	// PostgreSQL 14 drops a temporary slot only after its session has left pg_stat_activity. A physical one is the
+	// test's own.
 	const endedSQL = `SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE usename = $1)
 		AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE temporary AND slot_type = 'logical')`
 	sandbox.WaitFor(w.t, 20*time.Second, "the role's sessions end", func() (ended bool, err error) {

@@ -48,10 +48,13 @@ func TestDoctorSmallServer(t *testing.T) {
 	role := newRole(t, pg, "REPLICATION")
 	p := newDoctorWorld(t, sandbox.DatabaseOn(t, pg), role).settle()
 	known := []string{"stream_replicas"}
+	// On PostgreSQL 14, a walsender that has left pg_stat_replication still counts while it drops its temporary slot.
+	const idleSQL = `SELECT NOT EXISTS (SELECT FROM pg_stat_replication)
+		AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE temporary)`
 	idle := func() { // a walsender ends a moment after its client
 		t.Helper()
 		sandbox.WaitFor(t, 30*time.Second, "the walsender to end", func() (free bool, err error) {
-			err = p.db.QueryRow(t.Context(), `SELECT count(*) = 0 FROM pg_stat_replication`).Scan(&free)
+			err = p.db.QueryRow(t.Context(), idleSQL).Scan(&free)
 			return free, err
 		})
 	}
