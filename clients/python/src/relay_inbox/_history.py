@@ -1,0 +1,173 @@
+"""Records the service's subjects in inbox_consumers.history, in the format of Go's inboxrow.History.
+
+JetStream keeps a consumer's position when its filter changes, and forgets the former filter. By this record,
+`relay verify` and the watcher tell a lost event from one that was never meant for the service.
+
+Each entry of "filters" is a span of time with one filter. Its key "lacking" has the handlers' subjects that this filter
+skips. Once the filter gets such a subject, those entries get it too, so that the skipped events count as lost.
+"""
+
+import json
+import logging
+import re
+from datetime import datetime
+from typing import Any
+
+import psycopg
+
+from ._config import Config
+from ._database import Database
+from ._subjects import uncovered
+
+log = logging.getLogger("relay_inbox")
+
+_MAY_RECORD = """SELECT bool_and(has_table_privilege(attrelid, privilege))
+    FROM pg_attribute, unnest('{SELECT,INSERT,UPDATE}'::text[]) privilege
+    WHERE attrelid = to_regclass('inbox_consumers') AND attname = 'history'"""
+_LOAD = "SELECT (SELECT history::text FROM inbox_consumers WHERE stream = %s AND durable = %s)"
+_SAVE = """INSERT INTO inbox_consumers AS c (stream, durable, consumer, history) VALUES (%s, %s, %s, %s::jsonb)
+    ON CONFLICT (stream, durable) DO UPDATE SET consumer = excluded.consumer, history = excluded.history
+    WHERE c.history IS NOT DISTINCT FROM %s::jsonb"""
+_REFUSALS = ("23", "42", "P0")  # the classes of SQLSTATE of a constraint, a policy and a trigger
+
+_MOST_TRIES = 5
+_MOST_FILTERS = 100
+_CONFIRM_SECONDS = 30  # how often a replica confirms that it has the handler of a lacking subject
+_FORGET_SECONDS = 3600  # without a confirmation, after which the service no longer has that handler
+
+Json = dict[str, Any]
+
+
+class History:
+    """One task owns it."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self._former_filter: list[str] | None = None  # at this replica's previous check
+        self._warned = False
+
+    async def record(self, db: Database, info: Any) -> None:
+        """Add the consumer's info to its history. It writes nothing if nothing has changed, or if the role may not."""
+        (may_record,) = await db.row(_MAY_RECORD)
+        if not may_record:
+            self._warn("the role needs SELECT, INSERT and UPDATE on inbox_consumers, with its column history")
+            return
+        try:
+            for _ in range(_MOST_TRIES):
+                if await self._save(db, info):
+                    self._former_filter = _filter_of(info)
+                    return
+        except psycopg.Error as err:
+            if not (err.sqlstate or "").startswith(_REFUSALS):
+                raise
+            self._warn(str(err.diag.message_primary))
+
+    async def _save(self, db: Database, info: Any) -> bool:
+        """Return False if another replica has changed the row meanwhile."""
+        config = self._config
+        (column,) = await db.row(_LOAD, config.stream, config.name)
+        stored = json.loads(column or "null") or {}
+        history = _updated(stored, info, list(config.handlers), self._former_filter)
+        if history == stored:
+            return True
+        saved = await db.execute(_SAVE, config.stream, config.name, config.name, json.dumps(history), column)
+        return saved.rowcount == 1
+
+    def _warn(self, reason: str) -> None:
+        if not self._warned:
+            log.warning("cannot record the service's subjects, so no alert tells of a skipped one: %s", reason)
+        self._warned = True
+
+
+def _updated(stored: Json, info: Any, handled: list[str], former_filter: list[str] | None) -> Json:
+    if _is_outdated(info, stored):
+        return stored
+    history = _history_of(info, stored)
+    present = _filter_of(info)
+    now = {"sequence": info["delivered"]["stream_seq"], "at": info["ts"]}
+    entry: Json = {"subjects": present, "first": now, "last": now}
+
+    # Without "first", an entry holds since the consumer's creation.
+    oldest = entry if info["delivered"]["consumer_seq"] else {"subjects": present, "last": now}
+    filters = history.get("filters") or [oldest]
+    lacked = filters[-1].get("lacking", {})
+    lacking = _lacking(lacked, present, handled, now["at"])
+    for subject in lacked:
+        if not uncovered([subject], present):
+            filters = [_backdated(earlier, subject, lacked[subject]["since"]) for earlier in filters]
+
+    latest = dict(filters[-1])
+    has_advanced = now["sequence"] > latest.get("last", {}).get("sequence", 0)
+    if _subjects_of(latest) == present and lacking.keys() == lacked.keys():
+        if has_advanced:
+            latest["last"] = now
+        if lacking:
+            latest["lacking"] = lacking
+        return history | {"filters": [*filters[:-1], latest]}
+
+    # After a restore of the database, the filter may have been wider for long, and those events' effects are lost.
+    widened_unseen = former_filter in (None, present) and uncovered(present, _subjects_of(latest))
+    gap = {"after_gap": True} if widened_unseen and has_advanced else {}
+    return history | {"filters": [*filters, entry | gap | {"lacking": lacking}][-_MOST_FILTERS:]}
+
+
+def _is_outdated(info: Any, stored: Json) -> bool:
+    """Tell whether another replica has recorded a newer consumer or filter since this one got the info."""
+    latest = _latest_of(stored)
+    if "last" not in latest or _seconds(latest["last"]["at"]) <= _seconds(info["ts"]):
+        return False
+    return not _has_same_creation(info, stored) or _subjects_of(latest) != _filter_of(info)
+
+
+def _history_of(info: Any, stored: Json) -> Json:
+    """Return the stored history if it is about this consumer. A recreated one has none."""
+    if _has_same_creation(info, stored):
+        return stored
+    # A move of the stream gives a consumer a new time of creation, but keeps its position.
+    recorded = _latest_of(stored).get("last", {}).get("sequence", 0)
+    has_moved = info["delivered"]["consumer_seq"] > 0 and info["delivered"]["stream_seq"] >= recorded > 0
+    return (stored if has_moved else {}) | {"created": info["created"]}
+
+
+def _has_same_creation(info: Any, stored: Json) -> bool:
+    """An older NATS server reports a slightly later time after its first restart."""
+    return "created" in stored and abs(_seconds(stored["created"]) - _seconds(info["created"])) <= 1
+
+
+def _lacking(lacked: Json, present: list[str], handled: list[str], now: str) -> Json:
+    """Return the subjects that the filter skips. An old replica keeps those of a new one, whose handlers it lacks."""
+    lacking = {}
+    for subject in uncovered([*lacked, *handled], present):
+        span = lacked.get(subject, {"since": now, "confirmed": now})
+        age = _seconds(now) - _seconds(span["confirmed"])
+        if subject in handled and age >= _CONFIRM_SECONDS:
+            lacking[subject] = span | {"confirmed": now}
+        elif age < _FORGET_SECONDS:
+            lacking[subject] = span
+    return lacking
+
+
+def _backdated(entry: Json, subject: str, since: str) -> Json:
+    """Add a subject to an entry that has lacked it, unless that was for an earlier handler, which is forgotten."""
+    if entry.get("lacking", {}).get(subject, {}).get("since") != since:
+        return entry
+    return entry | {"subjects": sorted([*entry["subjects"], subject])}
+
+
+def _latest_of(history: Json) -> Json:
+    filters: list[Json] = history.get("filters") or [{}]
+    return filters[-1]
+
+
+def _filter_of(info: Any) -> list[str]:
+    return sorted(info["config"].get("filter_subjects") or [info["config"].get("filter_subject") or ">"])
+
+
+def _subjects_of(entry: Json) -> list[str]:
+    return sorted(entry.get("subjects") or [">"])
+
+
+def _seconds(time: str) -> float:
+    """Parse a time of Go's. Python 3.10 reads neither its Z nor its nanoseconds."""
+    in_microseconds = re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0")[:7], time)
+    return datetime.fromisoformat(in_microseconds.replace("Z", "+00:00")).timestamp()
