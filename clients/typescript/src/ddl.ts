@@ -1,6 +1,6 @@
 // The output of `relay outbox ddl --inbox`. It is a module, because a bundler leaves other files behind.
 
-export const DDL: string = `
+export const DDL: string = String.raw`
 -- In the DO blocks, \x3b stands for a semicolon, at which some migration tools would split them.
 -- IF NOT EXISTS alone can fail when two transactions create the same table.
 DO E'BEGIN PERFORM pg_advisory_xact_lock(hashtext(''relay inbox ddl''))\x3b END';
