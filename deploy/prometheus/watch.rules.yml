@@ -72,8 +72,8 @@ groups:
         expr: time() - max by (cluster, namespace, job, stream, consumer) (max_over_time(inbox_filter_narrowed_timestamp_seconds[1h]) > 0) < 3600
         labels: {severity: warning}
         annotations:
-          summary: A subject has left the filter of service {{ $labels.consumer }} on stream {{ $labels.stream }}
-          description: Its events are skipped. This warning ends after an hour, but the skipping continues. Unless the change was deliberate, follow the runbook.
+          summary: A subject is missing from the filter of service {{ $labels.consumer }} on stream {{ $labels.stream }}
+          description: Its events are skipped. This warning can end after an hour, while the skipping continues. Unless the change was deliberate, follow the runbook.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#filter-narrowed
 
       - alert: InboxIDsForgotten

@@ -48,7 +48,7 @@ func (db *Database) NameOf(ctx context.Context, durable string) (name string, er
 	return name, err
 }
 
-// Only package inbox registers its JetStream consumers. Any other service shows by a row under the same name, which
+// Only relay's packages register their JetStream consumers. Any other service shows by a row under that name, which
 // need not be a claim: pruning leaves none of an idle service. Each ORDER BY keeps the look-up on its index.
 const (
 	nameInFirstTables = `(SELECT consumer FROM processed_events WHERE consumer = $1 ORDER BY event_id LIMIT 1),
@@ -57,7 +57,7 @@ const (
 		(SELECT consumer FROM inbox_discarded WHERE consumer = $1 ORDER BY event_id LIMIT 1)`
 )
 
-// History returns what package inbox has recorded of a JetStream consumer, in the database and in the consumer's
+// History returns what a service has recorded of a JetStream consumer, in the database and in the consumer's
 // metadata. Its names begin with the given one.
 func (db *Database) History(ctx context.Context, c *stream.Consumer, name string) (inboxrow.History, error) {
 	var column []byte

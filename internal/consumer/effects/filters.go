@@ -114,7 +114,7 @@ func (c *filterCursor) nextHasBegun(m *stream.Message, hasRecord bool) bool {
 // Filters is what is known of the filters of one JetStream consumer.
 type Filters struct {
 	Present  []string          // none: all subjects
-	Recorded []inboxrow.Filter // the oldest first; only package inbox records them
+	Recorded []inboxrow.Filter // the oldest first; only relay's packages record them
 }
 
 // Filters returns those of the balance's JetStream consumers by name, apart from one that still awaits its filter.

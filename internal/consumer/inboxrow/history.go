@@ -25,9 +25,20 @@ type Filter struct {
 	First    Position `json:"first,omitzero"` // zero: since the consumer was created
 	Last     Position `json:"last,omitzero"`
 
-	// AfterGap means that nothing is known of the time between the former filter and this one. Only the result of
-	// [History.WithCopy] has such a filter.
+	// AfterGap means that nothing is known of the time between the former filter and this one, as after a
+	// restore of the database.
 	AfterGap bool `json:"after_gap,omitempty"`
+
+	// Lacking has the subjects for which the service has a handler, and which this filter skips. Only the packages for
+	// Python and TypeScript write it, because they never widen a filter. When an operator has done that, they add the
+	// subject to the filters that have lacked it, so that its skipped events count as lost.
+	Lacking map[string]Lack `json:"lacking,omitempty"`
+}
+
+// Lack is the time for which a handler has run without its subject in the filter, by the broker's clock.
+type Lack struct {
+	Since     time.Time `json:"since"`
+	Confirmed time.Time `json:"confirmed"` // a replica with that handler renews it twice a minute
 }
 
 // Position is a consumer's position at one moment.

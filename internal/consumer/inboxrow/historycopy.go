@@ -54,15 +54,18 @@ func (h *History) hasSeenEndOf(f Filter) bool {
 func merge(a, b []Filter) (merged []Filter) {
 	var moments []Filter // each has a single position
 	for _, f := range slices.Concat(a, b) {
-		moments = append(moments, Filter{Subjects: f.Subjects, First: f.First, Last: f.First, AfterGap: f.AfterGap})
+		first := f
+		first.Last = f.First
+		moments = append(moments, first)
 		if f.Last.At.After(f.First.At) {
-			moments = append(moments, Filter{Subjects: f.Subjects, First: f.Last, Last: f.Last})
+			moments = append(moments, Filter{Subjects: f.Subjects, First: f.Last, Last: f.Last, Lacking: f.Lacking})
 		}
 	}
 	slices.SortStableFunc(moments, func(x, y Filter) int { return x.First.At.Compare(y.First.At) })
 	for _, moment := range moments {
 		if last := len(merged) - 1; last >= 0 && merged[last].continuesWith(moment) {
 			merged[last].Last = moment.Last
+			merged[last].Lacking = moment.Lacking
 		} else {
 			merged = append(merged, moment)
 		}

@@ -31,6 +31,7 @@ func beginFilterWatch(f effects.Filters) filterWatch {
 // rounds, and keeps their times across a restart. Without one, only two rounds of this process can be compared.
 func (w filterWatch) after(f effects.Filters, now time.Time) filterWatch {
 	narrowed := w.narrowed.Later(inboxrow.LastNarrowing(f.Recorded))
+	narrowed = narrowed.Later(inboxrow.OverdueWidening(f.Recorded, f.Present))
 	if removed := wildcard.Uncovered(w.subjects, f.Present); len(removed) > 0 {
 		narrowed = inboxrow.Narrowing{At: now, Subjects: removed}
 	}

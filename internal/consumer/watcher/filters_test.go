@@ -44,6 +44,29 @@ func TestTimeOfARecordedNarrowing(t *testing.T) {
 	}
 }
 
+// A service in Python or TypeScript has had a handler for o.b since second 100.
+func TestTimeOfAnOverdueWidening(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		confirmed int64
+		present   string
+		want      int64
+	}{
+		"a rollout that was soon aborted":      {279, "o.a", 0},
+		"a forgotten edit":                     {280, "o.a", 280},
+		"hours later":                          {9000, "o.a", 9000},
+		"an edit while the service is stopped": {280, "o.*", 0},
+	} {
+		lack := inboxrow.Lack{Since: time.Unix(100, 0), Confirmed: time.Unix(c.confirmed, 0)}
+		recorded := inboxrow.Filter{Subjects: []string{"o.a"}, Lacking: map[string]inboxrow.Lack{"o.b": lack}}
+		f := effects.Filters{Present: []string{c.present}, Recorded: []inboxrow.Filter{recorded}}
+		watch := beginFilterWatch(f).after(f, time.Unix(9999, 0))
+		if got := max(0, watch.narrowed.At.Unix()); got != c.want {
+			t.Errorf("%s: narrowed at %d, want %d", name, got, c.want)
+		}
+	}
+}
+
 // The consumer has no history, like one in another language.
 func TestNarrowingBetweenTwoRounds(t *testing.T) {
 	t.Parallel()

@@ -32,7 +32,7 @@ var (
 	uncheckedMessages = gauge{"inbox_unchecked_messages", "Sequences of the stream that wait for their comparison.", byService}
 	missingConsumers  = gauge{"inbox_missing_consumers", "JetStream consumers that the service lacks; 1 if it has none.", byService}
 	forgottenSeconds  = gauge{"inbox_forgotten_seconds", "How far pruning has passed the stream's first message.", byService}
-	narrowedTimestamp = gauge{"inbox_filter_narrowed_timestamp_seconds", "When a subject last left the filter; 0 if none is known to.", byService}
+	narrowedTimestamp = gauge{"inbox_filter_narrowed_timestamp_seconds", "When a subject last left the filter, or a handler lacked it; 0 if never.", byService}
 	checkedTimestamp  = gauge{"inbox_checked_timestamp_seconds", "When the consumer's newest acks were last checked.", byDurable}
 
 	sweepIdle = gauge{"inbox_sweep_idle_seconds", "How long the sweep has made no progress; 0 without a sweep.", byStream}

@@ -24,8 +24,8 @@ type Config struct {
 	NATS  stream.ConnConfig
 	Log   *slog.Logger
 
-	// Only package inbox registers its streams in inbox_consumers. Streams are watched beside those, and DefaultStream
-	// only while there are none of either kind.
+	// Only relay's packages register their streams in inbox_consumers. Streams are watched beside those, and
+	// DefaultStream only while there are none of either kind.
 	Streams       []string
 	DefaultStream string
 }
