@@ -294,7 +294,7 @@ func TestInboxInASchemaBesideTheOldTable(t *testing.T) {
 	o := newOwnConsumer(t, "")
 	o.shell.paste(o.blocks[ownSchema])
 	o.shell.open("from-a-consumer.md", "Make room")
-	databaseURL := o.Database + "&" + o.shell.quoted("search_path=")
+	databaseURL := o.Database + "&" + o.shell.quoted("options=")
 	o.serve(databaseURL)
 	o.Await(`EXISTS (SELECT FROM inbox.inbox_consumers WHERE durable = 'shipping')`)
 	o.Deliver(3)

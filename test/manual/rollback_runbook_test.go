@@ -45,7 +45,10 @@ func TestRunbookFindsTheHandledEventsOfARollback(t *testing.T) {
 	s.Must(os.WriteFile(filepath.Join(dir, "rolled-back.json"), []byte(s.PasteTail(tail)), 0o600))
 	_, steps, _ := strings.Cut(reference.ManualPage(t, "runbook.md"), "### Events rolled back")
 	script := "export CONSUMER_DATABASE_URL='" + s.Database + "'\n"
-	script += reference.BlockWith(t, steps, "> rolled-back.ids") + "\n" + reference.BlockWith(t, steps, "psql")
+	script += reference.BlockWith(t, steps, "> rolled-back.ids") + "\n"
+	// An editor saves the list with a byte order mark, blanks, CRLF and empty lines.
+	script += `ids=$(cat rolled-back.ids); { printf '\357\273\277'; printf '%s \r\n\r\n\t' $ids; } > rolled-back.ids` + "\n"
+	script += reference.BlockWith(t, steps, "psql")
 	states := regexp.MustCompile(`(?m)^ (\S+) +\| ([\w ]+)$`).FindAllString(harness.Execute(t, dir, "sh", "-ec", script), -1)
 	want := []string{" " + fixture.EventID(1) + " | handled", " " + fixture.EventID(2) + " | dead", " " + fixture.EventID(3) + " | discarded"}
 	if !slices.Equal(states, want) {
@@ -69,7 +72,9 @@ func TestRunbookListsTheLiveEventsOfAReissuedKey(t *testing.T) {
 	tail, filter, _ := strings.Cut(reference.BlockWith(t, reference.ManualPage(t, "runbook.md"), "reissued.keys"), "|")
 	tail = strings.NewReplacer("${SLOT:?}", s.Slot, "${STREAM:?}", s.StreamName, "${SINCE:?}", "1", "${SUBJECTS:?}", ">").Replace(tail)
 	for name, text := range map[string]string{
-		"events": s.PasteTail(tail), "reissued.keys": "order-7\r\n", "rolled-back.ids": fixture.EventID(0) + "\n",
+		"events":          s.PasteTail(tail),
+		"reissued.keys":   "\ufefforder-7 \r\n\r\n",
+		"rolled-back.ids": "\ufeff " + fixture.EventID(0) + "\t\r\n",
 	} {
 		s.Must(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
