@@ -18,7 +18,7 @@ import (
 // recipe has the code blocks of docs/any-language.md from which a consumer is built.
 type recipe struct {
 	settings                             string // of the JetStream consumer
-	register, deleteDead                 string
+	register, deleteDead, awaitStandby   string
 	begin, claim, renew, storeDead       string
 	findRequest, takeRequest, endRequest string
 }
@@ -26,16 +26,17 @@ type recipe struct {
 func readRecipe(t *testing.T, manual page) recipe {
 	t.Helper()
 	return recipe{
-		settings:    manual.block(t, "durable_name"),
-		register:    manual.block(t, "INSERT INTO inbox_horizons (consumer)"),
-		begin:       "BEGIN; " + manual.block(t, "SET LOCAL idle"),
-		claim:       manual.block(t, "INSERT INTO processed_events"),
-		renew:       manual.block(t, "UPDATE processed_events"),
-		storeDead:   manual.block(t, "INSERT INTO inbox_dead"),
-		findRequest: manual.block(t, "SELECT event_id"),
-		deleteDead:  manual.block(t, "DELETE FROM inbox_dead"),
-		takeRequest: manual.block(t, "RETURNING subject"),
-		endRequest:  manual.block(t, "UPDATE inbox_dead"),
+		settings:     manual.block(t, "durable_name"),
+		register:     manual.block(t, "INSERT INTO inbox_horizons (consumer)"),
+		begin:        "BEGIN; " + manual.block(t, "SET LOCAL idle"),
+		claim:        manual.block(t, "INSERT INTO processed_events"),
+		renew:        manual.block(t, "UPDATE processed_events"),
+		awaitStandby: manual.block(t, "synchronous_standby_names"),
+		storeDead:    manual.block(t, "INSERT INTO inbox_dead"),
+		findRequest:  manual.block(t, "SELECT event_id"),
+		deleteDead:   manual.block(t, "DELETE FROM inbox_dead"),
+		takeRequest:  manual.block(t, "RETURNING subject"),
+		endRequest:   manual.block(t, "UPDATE inbox_dead"),
 	}
 }
 
@@ -148,6 +149,9 @@ func (r *replica) once(ctx context.Context, m jetstream.Msg, id string, effect f
 				return err
 			}
 			return effect(tx)
+		}
+		if _, err := tx.Exec(ctx, r.awaitStandby); err != nil {
+			return err
 		}
 		if m.Headers().Get("Relay-Repaired") != "" {
 			_, err = tx.Exec(ctx, r.renew, id)

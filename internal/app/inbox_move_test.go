@@ -399,11 +399,12 @@ func TestMoveWithASchemaForEachService(t *testing.T) {
 		}
 	}
 	path := refunds + "," + shipping + ",public"
+	withPath := "REFUNDS_DATABASE_URL=" + m.refundsURL + "&options=-csearch_path%3D" + path
 	expect("with only the checklist's grants", false)
-	expect("without USAGE", false, "PGOPTIONS=-csearch_path="+path)
+	expect("without USAGE", false, withPath)
 	m.exec(`GRANT USAGE ON SCHEMA ` + shipping + ` TO ` + refunds)
 	expect("without the search_path", false)
-	expect("with the service's search_path", true, "PGOPTIONS=-csearch_path="+path)
+	expect("with the service's search_path", true, withPath)
 	m.exec(`ALTER ROLE ` + refunds + ` SET search_path = ` + path)
 	own := refunds + ".processed_events"
 	m.script(`CREATE TABLE ` + own + ` (LIKE ` + shipping + `.processed_events); ALTER TABLE ` + own + ` OWNER TO ` + refunds)
