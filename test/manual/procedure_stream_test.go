@@ -1,14 +1,9 @@
 package manual
 
 import (
-	"context"
-	"encoding/json"
 	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/nats-io/nats-server/v2/server"
-	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
@@ -23,20 +18,20 @@ func TestProcedureMoveStream(t *testing.T) {
 			p := followChecklist(t, checklist{})
 			p.judge(aftermath{})
 			p.outlastDuplicateWindow()
-			var backup streamBackup
+			var backup harness.StreamBackup
 			if !current {
-				backup = p.backUpStream()
+				backup = harness.BackUpStream(t, p.js.Conn(), "OUTBOX")
 				p.more(20)
 			}
 			p.open("maintenance.md", "Move the stream")
 			p.stopRelays()
 			p.stopConsumer()
 			if current {
-				backup = p.backUpStream()
+				backup = harness.BackUpStream(t, p.js.Conn(), "OUTBOX")
 			}
 			p.broker.Stop()
 			p.useNATS(false)
-			p.restoreStream(backup)
+			backup.Restore(t, p.js.Conn())
 			p.more(20)
 			if !current {
 				p.repairs(p.quoted("relay repair"))
@@ -96,60 +91,4 @@ func (p *production) losesStream() {
 		p.t.Errorf("%s creates a stream with a max_age of %s and %d replicas", create, after.MaxAge, after.Replicas)
 	}
 	p.outlastDuplicateWindow()
-}
-
-// streamBackup is what nats stream backup writes. These tests send that program's requests.
-type streamBackup struct {
-	request server.JSApiStreamRestoreRequest
-	chunks  [][]byte
-}
-
-func (p *production) backUpStream() (backup streamBackup) {
-	p.t.Helper()
-	chunks, err := p.js.Conn().SubscribeSync(nats.NewInbox())
-	p.must(err)
-	var snapshot server.JSApiStreamSnapshotResponse
-	p.must(json.Unmarshal(p.request("$JS.API.STREAM.SNAPSHOT.OUTBOX", p.encode(server.JSApiStreamSnapshotRequest{DeliverSubject: chunks.Subject})), &snapshot))
-	p.must(snapshot.ToError())
-	backup.request = server.JSApiStreamRestoreRequest{Config: *snapshot.Config, State: *snapshot.State}
-	for {
-		chunk, err := chunks.NextMsg(sandbox.Stretch(harness.Limit))
-		p.must(err)
-		if len(chunk.Data) == 0 {
-			return backup
-		}
-		backup.chunks = append(backup.chunks, chunk.Data)
-		if chunk.Reply != "" {
-			p.must(chunk.Respond(nil))
-		}
-	}
-}
-
-func (p *production) restoreStream(backup streamBackup) {
-	p.t.Helper()
-	var restore server.JSApiStreamRestoreResponse
-	p.must(json.Unmarshal(p.request("$JS.API.STREAM.RESTORE.OUTBOX", p.encode(backup.request)), &restore))
-	p.must(restore.ToError())
-	for _, chunk := range backup.chunks {
-		p.request(restore.DeliverSubject, chunk)
-	}
-	var created server.JSApiStreamCreateResponse
-	p.must(json.Unmarshal(p.request(restore.DeliverSubject, nil), &created))
-	p.must(created.ToError())
-}
-
-func (p *production) request(subject string, body []byte) []byte {
-	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), sandbox.Stretch(harness.Limit))
-	defer cancel()
-	response, err := p.js.Conn().RequestWithContext(ctx, subject, body)
-	p.must(err)
-	return response.Data
-}
-
-func (p *production) encode(request any) []byte {
-	p.t.Helper()
-	body, err := json.Marshal(request)
-	p.must(err)
-	return body
 }
