@@ -16,7 +16,7 @@ func newSubject(s *site) {
 	old := s.replica()
 	s.awaitIdle()
 	upgraded := s.replica(both)
-	s.awaitLog(upgraded, "any-language.md#add-a-subject")
+	s.awaitLog(upgraded, "which its filter lacks")
 	s.terminate(upgraded)
 	config := s.awaitIdle().Config
 	if config.FilterSubject != placed {
