@@ -3,4 +3,5 @@
 export type { Service } from "./config.js";
 export { PermanentError, SetupError } from "./errors.js";
 export type { Handler, Message, Transaction } from "./message.js";
+export { poolOn } from "./pool.js";
 export { serve } from "./serve.js";

@@ -12,7 +12,10 @@ export interface Message {
   readonly aggregateId: string | undefined;
   readonly headers: Readonly<Record<string, string>>;
   readonly data: Uint8Array;
-  /** Parses the payload, or throws PermanentError if it is no JSON. It does not check the type. */
+  /**
+   * Parses the payload, or throws PermanentError if it is no JSON. It does not check the type.
+   * Like JSON.parse, it rounds an integer beyond 2^53.
+   */
   json<T = unknown>(): T;
 }
 
@@ -53,4 +56,13 @@ export function messageOf(event: Event): Message {
       }
     },
   };
+}
+
+/** Reports whether JSON.parse changes an integer of this JSON, as a value or in print. */
+export function hasRoundedInteger(data: Uint8Array): boolean {
+  const json = new TextDecoder().decode(data);
+  if (!/\d{16}/.test(json)) return false;
+  const withoutStrings = json.replace(/\\./g, "").replace(/"[^"]*"/g, "");
+  const longIntegers = withoutStrings.match(/(?<![\d.])\d{16,}(?![\d.eE])/g) ?? [];
+  return longIntegers.some((digits) => String(Number(digits)) !== digits || BigInt(Number(digits)) !== BigInt(digits));
 }

@@ -8,7 +8,9 @@ const statementErrors = new WeakSet<Error>();
 /** Throws the error of a handler's statement again, and keeps the process alive if nobody catches it. */
 export function tolerateUnhandled(err: unknown): never {
   if (err instanceof Error) statementErrors.add(err);
-  if (!process.listeners("unhandledRejection").includes(onUnhandled)) process.on("unhandledRejection", onUnhandled);
+  if (!process.listeners("unhandledRejection").includes(onUnhandled)) {
+    process.prependListener("unhandledRejection", onUnhandled); // so it still counts a listener that runs only once
+  }
   throw err;
 }
 

@@ -4,9 +4,10 @@ import asyncio
 import inspect
 import logging
 import time
-from collections.abc import Coroutine
+from collections.abc import AsyncIterator, Coroutine, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import psycopg
@@ -14,6 +15,7 @@ from psycopg.pq import TransactionStatus
 
 from ._errors import AttemptError, describe
 from ._message import Handler, Message
+from ._savepoints import Savepoints
 
 log = logging.getLogger("relay_inbox")
 
@@ -25,8 +27,10 @@ class _Attempt:
     event_id: str
     ended: bool = False
     refused: bool = False  # a statement
-    unfinished: int = 0  # statements
+    unfinished: int = 0  # statements and sessions
     waiting: asyncio.Task[Any] | None = None  # for PostgreSQL
+    aborted_by: psycopg.Error | None = None  # what has failed or ended the transaction; later errors can hide it
+    savepoints: Savepoints = field(default_factory=Savepoints)
 
 
 # Each task that a handler starts inherits this, so the connection can tell whose statement it gets.
@@ -49,17 +53,83 @@ def _counted(statement: Coroutine[Any, Any, Any]) -> Coroutine[Any, Any, Any]:
     return run()
 
 
-class Cursor(psycopg.AsyncCursor[Any]):
-    def execute(self, *args: Any, **kwargs: Any) -> Any:
-        return _counted(super().execute(*args, **kwargs))
+@contextmanager
+def must_finish() -> Iterator[None]:
+    """Fail the attempt if its handler returns during this block."""
+    attempt = _current.get()
+    if attempt is not None:
+        attempt.unfinished += 1
+    try:
+        yield
+    finally:
+        if attempt is not None:
+            attempt.unfinished -= 1
 
-    def executemany(self, *args: Any, **kwargs: Any) -> Any:
-        return _counted(super().executemany(*args, **kwargs))
+
+def _follow(query: object) -> None:
+    attempt = _current.get()
+    if attempt is not None and isinstance(query, str):
+        attempt.savepoints.follow(query)
+
+
+Cursor = psycopg.AsyncCursor
+
+
+def _guarded(factory: Any) -> Any:
+    """Put the guards outside a class of cursors. Beneath an instrumentation's `async def`, they would need its await."""
+    if not isinstance(factory, type) or "_has_guards" in vars(factory):
+        return factory
+
+    class GuardedCursor(factory):  # type: ignore[misc]
+        _has_guards = True
+
+        def execute(self, query: Any, *args: Any, **kwargs: Any) -> Any:
+            execute = super().execute
+
+            async def run() -> Any:
+                result = await execute(query, *args, **kwargs)
+                _follow(query)
+                return result
+
+            return _counted(run())
+
+        def executemany(self, *args: Any, **kwargs: Any) -> Any:
+            return _counted(super().executemany(*args, **kwargs))
+
+    return GuardedCursor
 
 
 class Connection(psycopg.AsyncConnection[Any]):
+    @property
+    def cursor_factory(self) -> Any:
+        return self._cursor_factory
+
+    @cursor_factory.setter
+    def cursor_factory(self, factory: Any) -> None:
+        self._cursor_factory = _guarded(factory)
+
     def execute(self, *args: Any, **kwargs: Any) -> Any:
         return _counted(super().execute(*args, **kwargs))
+
+    async def commit(self) -> None:
+        raise psycopg.ProgrammingError("a handler must not commit its transaction: return instead")
+
+    async def rollback(self) -> None:
+        raise psycopg.ProgrammingError("a handler must not roll back its transaction: raise an error instead")
+
+    @asynccontextmanager
+    async def transaction(self, *args: Any, **kwargs: Any) -> AsyncIterator[psycopg.AsyncTransaction]:
+        """psycopg sends the commands of this savepoint without a cursor."""
+        block = None
+        try:
+            async with super().transaction(*args, **kwargs) as block:
+                _follow(f'SAVEPOINT "{block.savepoint_name}"')
+                yield block
+        finally:
+            if block is not None:
+                if block.status != block.Status.COMMITTED:
+                    _follow(f'ROLLBACK TO "{block.savepoint_name}"')
+                _follow(f'RELEASE "{block.savepoint_name}"')
 
     async def wait(self, *args: Any, **kwargs: Any) -> Any:
         """psycopg sends every statement through this method."""
@@ -70,9 +140,22 @@ class Connection(psycopg.AsyncConnection[Any]):
             await _refuse(attempt)
         attempt.waiting = asyncio.current_task()
         try:
-            return await super().wait(*args, **kwargs)
+            result = await super().wait(*args, **kwargs)
+        except psycopg.Error as err:
+            if attempt.aborted_by is not None:  # PostgreSQL now refuses each statement, without saying what has failed
+                raise err from attempt.aborted_by
+            if not self._is_usable():
+                attempt.aborted_by = err
+            raise
         finally:
             attempt.waiting = None
+        attempt.savepoints.note_statement()
+        if self._is_usable():
+            attempt.aborted_by = None  # a savepoint has caught it
+        return result
+
+    def _is_usable(self) -> bool:
+        return self.pgconn.transaction_status == TransactionStatus.INTRANS
 
     async def cancel_safe(self, *, timeout: float = 30) -> None:
         """Cancel only a handler's statement when its task is cancelled.
@@ -130,15 +213,23 @@ def _judge(tx: Connection, attempt: _Attempt, task: asyncio.Task[None]) -> None:
     err = asyncio.CancelledError("the handler was cancelled") if task.cancelled() else task.exception()
     if tx.broken:
         raise psycopg.OperationalError(f"the connection has broken during the handler: {err}")
-    if err is not None:
-        raise AttemptError(describe(err)) from err
+    reason = describe(err) if err is not None else _fault_of_transaction(tx, attempt)
+    if reason is None:
+        return
+    first = attempt.aborted_by
+    if first is not None and str(first) not in reason:
+        reason += f"; the first error was: {first}"
+    raise AttemptError(reason) from (first if err is None else err)
+
+
+def _fault_of_transaction(tx: Connection, attempt: _Attempt) -> str | None:
+    """Say why the transaction of a handler that has returned must not commit."""
     if attempt.unfinished:
-        raise AttemptError("the handler has returned before its statements had run: await each of them")
+        return "the handler has returned before its statements had run: await each of them"
     if tx.lock.locked():
-        raise AttemptError("the handler has left a stream or a COPY open: read it to its end, or close it")
+        return "the handler has left a stream or a COPY open: read it to its end, or close it"
     if tx.pgconn.transaction_status == TransactionStatus.INERROR:
-        raise AttemptError(
-            "a statement has failed, and the handler has caught its error: use ON CONFLICT or a savepoint"
-        )
+        return "a statement has failed, and the handler has caught its error: use ON CONFLICT or a savepoint"
     if tx.pgconn.transaction_status != TransactionStatus.INTRANS:
-        raise AttemptError("the handler has ended its transaction")
+        return "the handler has ended its transaction"
+    return attempt.savepoints.fault

@@ -32,4 +32,20 @@ def _ungrouped(err: BaseException | None) -> list[BaseException | None]:
 
 
 def describe(err: BaseException) -> str:
-    return "; ".join(f"{type(inner).__name__}: {inner}" for inner in _ungrouped(err))
+    """Put an error into words, with each cause that those words do not have yet."""
+    return "; ".join(_with_causes(inner) for inner in _ungrouped(err))
+
+
+def _with_causes(err: BaseException | None) -> str:
+    chain: list[BaseException] = []
+    while err is not None and err not in chain:
+        chain.append(err)
+        err = err.__cause__
+    words: list[str] = []
+    for link in chain:
+        text = str(link)
+        if not text:
+            words.append(type(link).__name__)
+        elif not any(text in earlier for earlier in words):
+            words.append(f"{type(link).__name__}: {text}")
+    return ": ".join(words)
