@@ -4,6 +4,8 @@
 // testdata has a file for each release in test/releases, recorded from its binary and never edited:
 //
 //	go test ./test/compat -binary /path/to/relay -record COMMIT
+//
+// packages_test.go does the same for the packages for Python and TypeScript, whose records are programs in testdata.
 package compat
 
 import (
