@@ -118,9 +118,12 @@ func (a *attempt) settle(ctx context.Context, tx pgx.Tx, attemptErr error) error
 	if err := tx.QueryRow(ctx, claimIsOwn, a.consumer, a.event.ID, a.claimedAt).Scan(&a.committed); err != nil {
 		return err
 	}
-	reason, isDead := a.deadLetter(attemptErr)
-	if !isDead {
+	if !a.committed {
 		return nil
+	}
+	reason, isDead := a.deadLetter(attemptErr)
+	if !isDead { // an ack follows, and the handler's commit may have stopped waiting for the standby
+		return inboxdb.RequireStandby(ctx, tx)
 	}
 	row := deadRow(a.consumer, a.event, a.event.ID, reasonText(reason), a.event.attempts+1)
 	_, err := tx.Exec(ctx, deadInsert, row...)

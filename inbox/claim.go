@@ -135,7 +135,13 @@ func (c *claims) fresh(ctx context.Context, tx pgx.Tx) ([]*delivery, error) {
 			processed = append(processed, d)
 		}
 	}
-	return fresh, checkCollisions(ctx, tx, c.consumer, processed)
+	if err := checkCollisions(ctx, tx, c.consumer, processed); err != nil {
+		return nil, err
+	}
+	if len(fresh) == 0 { // the acks will rest on the claims of other transactions alone
+		return nil, inboxdb.RequireStandby(ctx, tx)
+	}
+	return fresh, nil
 }
 
 // rowSource passes a row for each event to a statement, as the table e. $1 is the consumer. A single event goes as

@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
@@ -100,15 +102,7 @@ func storableID(id string) bool {
 // get into the table stay in the lane, and are tried again.
 func (w *workers) hold(ctx context.Context, front *delivery, pause time.Duration) {
 	events, rest := splitAtUnstorable(w.lanes.takeRest(front))
-	statements := &pgx.Batch{}
-	for _, d := range events {
-		if d == front {
-			w.queueHold(statements, d, d.attempts, pause)
-		} else {
-			w.queueHold(statements, d, 0, 0)
-		}
-	}
-	if err := w.transact(ctx, statements, nil); err != nil {
+	if err := w.storeHeld(ctx, events, pause); err != nil {
 		pause = max(pause, w.nextPause(front))
 		w.failureLog(front, err).Warn("events could not be moved to inbox_held, trying again", "reason", err, "pause", pause)
 		w.lanes.retry(front, pause)
@@ -126,6 +120,26 @@ func (w *workers) hold(ctx context.Context, front *delivery, pause time.Duration
 		w.lanes.retry(rest[0], 0)
 	}
 	w.wakeHeld()
+}
+
+// storeHeld commits the events of one lane to inbox_held. The first one keeps its attempts, and is due after pause.
+func (w *workers) storeHeld(ctx context.Context, events []*delivery, pause time.Duration) error {
+	statements := &pgx.Batch{}
+	w.queueHold(statements, events[0], events[0].attempts, pause)
+	wrote := false // an earlier delivery may have stored the events already
+	statements.QueuedQueries[0].Exec(func(tag pgconn.CommandTag) error {
+		wrote = tag.RowsAffected() > 0
+		return nil
+	})
+	for _, d := range events[1:] {
+		w.queueHold(statements, d, 0, 0)
+	}
+	return w.transact(ctx, statements, func(tx pgx.Tx) error {
+		if wrote {
+			return nil
+		}
+		return inboxdb.RequireStandby(ctx, tx)
+	})
 }
 
 // splitAtUnstorable splits a lane before the first event after its front whose id inbox_held cannot take. The events

@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/consumer/inboxdb"
 )
 
 // ErrArgument is the error of an empty consumer or event id.
@@ -18,6 +20,9 @@ const claim = `INSERT INTO processed_events (consumer, event_id) VALUES ($1, $2)
 // ran. The effect counts when the caller commits; ack the message after that, also if Once returned false. After an
 // error roll back: then the event is not processed. An empty consumer or event id is an error: nothing could tell the
 // second delivery from the first.
+//
+// Commit a duplicate, too. The transaction that has processed the event may not have reached the synchronous standby,
+// and Once makes this commit wait for it. A rollback waits for nothing, so a failover could lose the acked event.
 //
 // If synchronous_commit is off, run SET LOCAL synchronous_commit = local in the transaction, or a crash of PostgreSQL
 // can lose an effect after its ack.
@@ -36,14 +41,17 @@ func Once(
 		tag, err := tx.Exec(ctx, claim, consumer, eventID)
 		return tag.RowsAffected(), err
 	})
-	if first {
-		err = effect(ctx, tx)
+	if err != nil {
+		return false, err
 	}
-	return first, err
+	if !first {
+		return false, inboxdb.RequireStandby(ctx, tx)
+	}
+	return true, effect(ctx, tx)
 }
 
-// OnceSQL is Once for database/sql, with any driver of PostgreSQL. Its transaction, too, must not commit with
-// synchronous_commit = off.
+// OnceSQL is Once for database/sql, with any driver of PostgreSQL. Here, too, commit a duplicate, and do not commit
+// with synchronous_commit = off.
 func OnceSQL(
 	ctx context.Context, tx *sql.Tx, consumer, eventID string, effect func(context.Context, *sql.Tx) error,
 ) (first bool, err error) {
@@ -54,10 +62,13 @@ func OnceSQL(
 		}
 		return result.RowsAffected()
 	})
-	if first {
-		err = effect(ctx, tx)
+	if err != nil {
+		return false, err
 	}
-	return first, err
+	if !first {
+		return false, inboxdb.RequireStandbySQL(ctx, tx)
+	}
+	return true, effect(ctx, tx)
 }
 
 // claimed checks the arguments, runs insert, and reports whether that has added a row. first is false after an error.

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/consumer/inboxdb"
 	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
@@ -45,7 +46,7 @@ func (s *session) consumerInfo(ctx context.Context) (*jetstream.ConsumerInfo, er
 func (s *session) recorded(ctx context.Context, events []*delivery) (map[*delivery]Outcome, error) {
 	found := records{held: map[heldKey]bool{}, claims: map[string]fingerprint{}}
 	// The question has no deadline, which would cost it its place in the queue of a busy pool.
-	slow := time.AfterFunc(questionTimeout, func() { s.warnOfNoRecords(ctx, "the question waits for a connection or a lock") })
+	slow := time.AfterFunc(questionTimeout, func() { s.warnOfNoRecords(ctx, "the question waits for a connection, a lock or a synchronous standby") })
 	defer slow.Stop()
 	if err := s.findRecords(ctx, events, found); err != nil {
 		s.warnOfNoRecords(ctx, err.Error())
@@ -119,7 +120,12 @@ func (s *session) readRecords(ctx context.Context, events []*delivery, found rec
 		return err
 	})
 	s.queueRenewal(statements, events) // a duplicate that is found here is acked without another transaction
-	return s.transact(ctx, statements, nil)
+	return s.transact(ctx, statements, func(tx pgx.Tx) error {
+		if len(found.held) == 0 && len(found.claims) == 0 { // no ack follows
+			return nil
+		}
+		return inboxdb.RequireStandby(ctx, tx)
+	})
 }
 
 func (s *session) dismiss(ctx context.Context, recorded map[*delivery]Outcome) {

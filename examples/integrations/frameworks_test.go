@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/relaytest"
@@ -149,4 +150,47 @@ func TestFastStream(t *testing.T) {
 	if n := count(t, db, "shipments"); n != 5 {
 		t.Errorf("%d shipments, want 5", n)
 	}
+}
+
+// The test's own claim is visible without reaching the standby, like one whose commit was interrupted.
+func TestFastStreamWaitsForTheStandbyAtADuplicate(t *testing.T) {
+	sandbox.Long(t)
+	ctx := t.Context()
+	python := sandbox.Python(t)
+	pg, err := sandbox.StartPostgres(ctx, sandbox.PostgresConfig{
+		Settings: map[string]string{"synchronous_standby_names": "absent", "synchronous_commit": "local"},
+	})
+	check(t, err)
+	t.Cleanup(func() { _ = pg.Close() })
+	db, err := pgxpool.New(ctx, pg.URL("postgres"))
+	check(t, err)
+	t.Cleanup(db.Close)
+	_, err = db.Exec(ctx, inbox.DDL()+`INSERT INTO processed_events VALUES ('shipping', 'e1')`)
+	check(t, err)
+
+	broker, err := sandbox.StartNATS(ctx, sandbox.NATSConfig{})
+	check(t, err)
+	t.Cleanup(func() { _ = broker.Close() })
+	nc, err := nats.Connect(broker.URL())
+	check(t, err)
+	t.Cleanup(nc.Close)
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(time.Minute))
+	check(t, err)
+	_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "OUTBOX", Subjects: []string{"outbox.>"}})
+	check(t, err)
+	_, err = js.Publish(ctx, "outbox.order.placed", []byte(`{"id": "1"}`), jetstream.WithMsgID("e1"))
+	check(t, err)
+
+	p, err := sandbox.StartProcess(ctx, sandbox.ProcessConfig{
+		Path: python, Args: []string{"shipping_faststream.py"},
+		Env: []string{"DATABASE_URL=" + pg.URL("postgres"), "PGOPTIONS=-csynchronous_commit=on", "NATS_URL=" + broker.URL()},
+	})
+	check(t, err)
+	t.Cleanup(func() { _ = p.Close() })
+	sandbox.WaitFor(t, time.Minute, "the duplicate's commit waits", func() (bool, error) {
+		if consumer, err := js.Consumer(ctx, "OUTBOX", "shipping"); err == nil && consumer.CachedInfo().AckFloor.Stream > 0 {
+			t.Fatal("the duplicate is acked, although no standby has its claim")
+		}
+		return count(t, db, `pg_stat_activity WHERE wait_event = 'SyncRep'`) == 1, nil
+	})
 }

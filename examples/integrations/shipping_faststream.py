@@ -22,6 +22,10 @@ from psycopg_pool import AsyncConnectionPool
 
 CLAIM = "INSERT INTO processed_events (consumer, event_id) VALUES ('shipping', %s) ON CONFLICT DO NOTHING"
 RENEW = "UPDATE processed_events SET processed_at = now() WHERE consumer = 'shipping' AND event_id = %s"
+# A duplicate's first commit may not have reached the synchronous standby, and only a commit with WAL waits for that.
+REQUIRE_STANDBY = """DO $$BEGIN IF current_setting('synchronous_standby_names') <> '' THEN
+    PERFORM pg_logical_emit_message(true, '', ''); RAISE insufficient_privilege; END IF;
+    EXCEPTION WHEN insufficient_privilege THEN END$$"""
 # The timeout releases the claim of a frozen replica, and the commit must be on disk before the ack.
 # The cursor makes each commit fail until it is closed, and closing it fails once a statement has failed.
 PREPARE = """SET LOCAL idle_in_transaction_session_timeout = '30s';
@@ -65,7 +69,9 @@ async def ship(order: dict[str, str], message: NatsMessage) -> None:
     async with transaction() as db:
         if (await db.execute(CLAIM, (event_id,))).rowcount == 1:
             await db.execute("INSERT INTO shipments (order_id) VALUES (%s)", (order["id"],))
-        elif "Relay-Repaired" in message.headers:  # the id must outlive a repair's copy, too
+            return
+        await db.execute(REQUIRE_STANDBY)
+        if "Relay-Repaired" in message.headers:  # the id must outlive a repair's copy, too
             await db.execute(RENEW, (event_id,))
 
 

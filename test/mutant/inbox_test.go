@@ -23,6 +23,7 @@ func TestInboxInvariantsCatchMutants(t *testing.T) {
 		{"I16", "ack-before-hold", "TestFailedWriteLosesNoEvent", "I16: of 3 events"},
 		{"I16", "unguarded-batch", "TestGuardOfABatchOnEachPath", "has the effects"},
 		{"I16", "ack-before-disk", "TestAckFollowsACommitThatWaitsForTheDisk", "I16: the commits"},
+		{"I16", "ack-before-standby", "TestAckFollowsACommitThatWaitsForTheStandby", "I16: a duplicate"},
 		{"I17", "sqlstate-proves-rollback", "TestCommitLosesItsServerBehindPgBouncer", "the handler has committed"},
 		{"I18", "paused-lane-is-held", "TestPausedLanesKeepTheirRest", "handed out during the pause"},
 		{"I18", "one-count-ends-all-pauses", "TestEachMissedDeliveryIsFollowedByACount", "pauses are left"},

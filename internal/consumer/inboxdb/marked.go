@@ -50,6 +50,11 @@ func (d *Database) DoMarked(ctx context.Context, mark Mark, statements *pgx.Batc
 		})
 	}
 	d.flights.end(f) // also if begin has failed, which an interruption can have caused
+	// A pool can be configured to send only a cancel request when ctx ends. That ends the commit's wait for the
+	// synchronous standby, and PostgreSQL reports success.
+	if err == nil && ctx.Err() != nil {
+		err = &LostError{Err: ctx.Err(), begun: true}
+	}
 	if err != nil && f.interrupted {
 		return &LostError{Err: errNewPrimary}
 	}
