@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"regexp"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
@@ -63,6 +65,27 @@ func (h Handlers) router() func(context.Context, pgx.Tx, Message) error {
 		}
 		return errNoHandler
 	}
+}
+
+// expression returns a regular expression for PostgreSQL that matches the subjects which have a handler. Without
+// Handlers it is empty, and so matches all subjects, as Handle does.
+func (h Handlers) expression() string {
+	var alternatives []string
+	for _, subject := range h.subjects() {
+		tokens := strings.Split(patternOf(subject), ".")
+		for i, token := range tokens {
+			switch token {
+			case "*":
+				tokens[i] = `[^.]+`
+			case ">":
+				tokens[i] = `.+`
+			default:
+				tokens[i] = regexp.QuoteMeta(token)
+			}
+		}
+		alternatives = append(alternatives, "^"+strings.Join(tokens, `\.`)+"$")
+	}
+	return strings.Join(alternatives, "|")
 }
 
 // warnOfOtherSubjects has the handler of cfg log the first event that is outside subjects. It still gets every event.

@@ -60,7 +60,7 @@ func TestFailedLoginOfAPoolOfNew2(t *testing.T) {
 		m.asRole("ALL ON effects"): false,
 		m.url + "&target_session_attrs=read-write&options=-cdefault_transaction_read_only%3Don": true,
 	} {
-		err := ensureTables(t.Context(), m.poolOfNew2(url, pgxpool.Options{}), m.name, sandbox.Logger(t))
+		_, err := ensureTables(t.Context(), m.poolOfNew2(url, pgxpool.Options{}), m.name, sandbox.Logger(t))
 		if err == nil || errors.Is(err, ErrTables) || inboxdb.Down(err) != down {
 			t.Errorf("%v; want an error of the login, with an outage: %t", err, down)
 		}

@@ -34,7 +34,8 @@ const (
 
 	retryAsked = `SELECT event_id, coalesce(aggregate, ''), lane, strpos(reason, '` + endedText + `') > 0
 		FROM inbox_dead, nullif(headers #>> '{Relay-Aggregate-Id,0}', '') aggregate, coalesce(aggregate, event_id) lane
-		WHERE consumer = $1 AND attempts < 0 AND lane <> ALL ($2::text[]) ORDER BY stream_sequence LIMIT 1000`
+		WHERE consumer = $1 AND attempts < 0 AND lane <> ALL ($2::text[]) AND (stream = $3 OR subject ~ $4)
+		ORDER BY stream_sequence LIMIT 1000`
 	retryTake    = `UPDATE inbox_dead SET attempts = -attempts WHERE consumer = $1 AND event_id = $2 AND attempts < 0`
 	retryRestore = `UPDATE inbox_dead SET attempts = -attempts WHERE consumer = $1 AND event_id = $2 AND attempts > 0`
 	retryFailed  = `UPDATE inbox_dead d SET failed_at = now(),
@@ -101,6 +102,14 @@ func (s *service) newRetrier() *retrier {
 	}
 }
 
+// retryScope selects the requests that a service serves. If its Name reads several streams, the dead letters of all are
+// in one table, and a retry without the handler would use up the request of another call of Serve. The zero value
+// selects all requests.
+type retryScope struct {
+	stream   string // each request of this stream is served, if only to say that it has no handler
+	subjects string // a regular expression, for the requests of other streams
+}
+
 // request is a dead event that somebody wants to be handled once more.
 type request struct {
 	ID, AggregateID string
@@ -165,7 +174,11 @@ func (r *retrier) readRequests(ctx context.Context) (requests []request, err err
 	statements := &pgx.Batch{}
 	statements.Queue(staleNotesDelete, r.Name)
 	slowLanes := slices.AppendSeq([]string{}, maps.Keys(r.slow)) // nil would be NULL, and match no request
-	statements.Queue(retryAsked, r.Name, slowLanes).Query(func(rows pgx.Rows) (err error) {
+	var scope retryScope
+	if r.served != nil {
+		scope = r.served.retries
+	}
+	statements.Queue(retryAsked, r.Name, slowLanes, scope.stream, scope.subjects).Query(func(rows pgx.Rows) (err error) {
 		requests, err = pgx.CollectRows(rows, pgx.RowToStructByPos[request])
 		return err
 	})

@@ -52,6 +52,7 @@ type served struct {
 	historyEnd  time.Time // repaired events that were committed before it are discarded; zero: none
 
 	filters map[string][]string // the subjects that have a handler, by JetStream consumer
+	retries retryScope
 }
 
 // source is a JetStream consumer, with its state at the start.

@@ -112,7 +112,7 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 		defer pool.Close()
 		cfg.DB = pool
 	}
-	ownDB, err := prepareDatabase(ctx, cfg.DB, s.Name, log)
+	db, err := prepareDatabase(ctx, cfg.DB, s.Name, log)
 	if err != nil {
 		return err
 	}
@@ -128,32 +128,43 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 	}
 	defer nc.Close()
 	return untilUp(ctx, log, "JetStream", brokerDown, func() error {
-		return s.runOnStream(ctx, nc, cfg, ownDB, wanted, partitioned, log)
+		return s.runOnStream(ctx, nc, cfg, db, wanted, partitioned, log)
 	})
 }
 
+// preparedDatabase is a database that has the inbox's tables. It belongs to one goroutine.
+type preparedDatabase struct {
+	own       DB        // for Serve's own work: it keeps the search_path and role, which a handler may change later
+	missingAt time.Time // when Serve began to create processed_events; zero if the table was there
+}
+
 // prepareDatabase ensures the inbox's tables, waiting for a server that is down, and warns if other roles can reach
-// them. It returns db for Serve's own work, with the present search_path and role, which a handler may change later.
-func prepareDatabase(ctx context.Context, db DB, name string, log *slog.Logger) (ownDB DB, err error) {
-	err = untilUp(ctx, log, "PostgreSQL", inboxdb.Down, func() (err error) {
-		if err := ensureTables(ctx, db, name, log); err != nil {
+// them.
+func prepareDatabase(ctx context.Context, db DB, name string, log *slog.Logger) (*preparedDatabase, error) {
+	prepared := &preparedDatabase{}
+	err := untilUp(ctx, log, "PostgreSQL", inboxdb.Down, func() error {
+		began := time.Now()
+		createdFirstTable, err := ensureTables(ctx, db, name, log)
+		if err != nil {
 			return err
 		}
-		ownDB, err = inboxdb.Restoring(ctx, db)
+		if createdFirstTable {
+			prepared.missingAt = began
+		}
+		prepared.own, err = inboxdb.Restoring(ctx, db)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 	warnIfExposed(ctx, db, log)
-	return ownDB, nil
+	return prepared, nil
 }
 
-// runOnStream opens the stream, ensures the wanted JetStream consumers, and runs the service on them. Pruning uses
-// ownDB.
+// runOnStream opens the stream, ensures the wanted JetStream consumers, and runs the service on them.
 func (s Service) runOnStream(
-	ctx context.Context, nc *nats.Conn, cfg Config, ownDB DB, wanted []jetstream.ConsumerConfig, partitioned bool,
-	log *slog.Logger,
+	ctx context.Context, nc *nats.Conn, cfg Config, db *preparedDatabase, wanted []jetstream.ConsumerConfig,
+	partitioned bool, log *slog.Logger,
 ) error {
 	stream, err := s.openStream(ctx, nc, log)
 	if err != nil {
@@ -166,13 +177,15 @@ func (s Service) runOnStream(
 	if err != nil {
 		return err
 	}
-	consumers, err := ensureConsumers(ctx, ownDB, stream, wanted, start, log)
+	consumers, err := ensureConsumers(ctx, db.own, stream, wanted, start, log)
 	if err != nil {
 		return withRefusal(nc, err)
 	}
+	db.reportDroppedTables(consumers, log)
 
 	fromServe := &served{
 		headersOnly: wanted[0].HeadersOnly, historyEnd: start.historyEnd(stream.CachedInfo()), filters: filtersByName(wanted),
+		retries: retryScope{stream: s.streamName(), subjects: s.Handlers.expression()},
 	}
 	cfg = s.withHandler(cfg, log)
 	cfg.Stream = stream
@@ -181,7 +194,7 @@ func (s Service) runOnStream(
 	} else {
 		cfg.Consumer = consumers[0]
 	}
-	prune := PruneConfig{DB: ownDB, Name: s.Name, Stream: stream, Consumer: consumers[0], OlderThan: s.PruneOlderThan}
+	prune := PruneConfig{DB: db.own, Name: s.Name, Stream: stream, Consumer: consumers[0], OlderThan: s.PruneOlderThan}
 	return withRefusal(nc, runAndPrune(ctx, cfg, fromServe, prune, log))
 }
 

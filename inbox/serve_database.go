@@ -42,40 +42,40 @@ func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool,
 
 // ensureTables runs DDL if a table or its newest column is missing. If that fails beside the tables of an earlier
 // version, Run decides whether those will do. It first refuses a processed_events that is unfit for the service called
-// name.
-func ensureTables(ctx context.Context, db DB, name string, log *slog.Logger) error {
+// name. It reports whether it has created that table.
+func ensureTables(ctx context.Context, db DB, name string, log *slog.Logger) (createdFirstTable bool, err error) {
 	const patience = time.Minute // for a list of silent hosts
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
 		if _, err := checkTable(ctx, tx, name); err != nil {
 			return err
 		}
 		return warnIfAdopted(ctx, tx, log)
 	})
 	if err != nil {
-		return err
+		return false, err
 	}
 	hadFirstTable, wereUpToDate, err := createMissingTables(ctx, db)
 	if err == nil {
 		if !wereUpToDate {
 			log.Info("created the inbox's tables")
 		}
-		return nil
+		return !hadFirstTable, nil
 	}
 	if inboxdb.LoginFailed(err) { // its SQLSTATE is about the login, not about the tables
-		return err
+		return false, err
 	}
 	const notAllowed, noSchema = "42501", "3F000"
 	code := inboxdb.SQLState(err)
 	if refusedByServer := code != ""; refusedByServer && hadFirstTable {
 		log.Warn("some of the inbox's tables are missing and could not be created: relay outbox ddl --inbox prints them", "reason", err)
-		return nil
+		return false, nil
 	}
 	if code == notAllowed || code == noSchema {
-		return fmt.Errorf("%w: %w", ErrTables, err)
+		return false, fmt.Errorf("%w: %w", ErrTables, err)
 	}
-	return err
+	return false, err
 }
 
 // createMissingTables runs DDL unless the tables are up to date. It returns what it has found before, also if DDL

@@ -218,7 +218,7 @@ func (e *effectCheck) goneText(p human.OutputStyle, name string) string {
 func (e *effectCheck) nextFor(b *effects.Balance) (text string) {
 	i := e.consumerInbox
 	i.consumer = b.Name
-	text = cautionText(b) + followUpText(b) + e.nextRedeliver(b)
+	text = droppedTablesText(b) + cautionText(b) + followUpText(b) + e.nextRedeliver(b)
 	if len(b.Misfits) > 0 {
 		text += "  next: relay explain " + string(finding.ConsumerPartitions) + "\n"
 	}
@@ -232,6 +232,16 @@ func (e *effectCheck) nextFor(b *effects.Balance) (text string) {
 		text += "  next: relay inbox dead" + i.flags() + "\n"
 	}
 	return text
+}
+
+// droppedTablesText goes before any advice that leads to a redelivery. verify sees only records, so it cannot tell a
+// lost effect from one whose record was dropped with its table.
+func droppedTablesText(b *effects.Balance) string {
+	if b.Counts[effects.Unknown] == 0 && b.Counts[effects.Lost] == 0 {
+		return ""
+	}
+	return "  records are also missing after a migration tool has dropped the inbox's tables:\n" +
+		"  if the effects still exist, restore the tables, and neither redeliver nor recreate the consumer\n"
 }
 
 // cautionText goes before a command that may give an effect to rolled-back events.
