@@ -77,9 +77,10 @@ func (r replayedEvents) inferCommands() error {
 		skipTo(known, transaction)
 		trustsColumns := columnsFollowCommands(ahead, transaction)
 		var command int32
-		for isAt(unknown, transaction) {
+		for first := true; isAt(unknown, transaction); first = false {
 			e := unknown.Pop()
-			for trustsColumns && isAt(known, transaction) && insertedBefore(known.Peek().rank, e.rank) {
+			alone := first && !isAt(unknown, transaction)
+			for trustsColumns && isAt(known, transaction) && insertedBefore(known.Peek().rank, e.rank, alone) {
 				command = known.Pop().rank.order.Command
 			}
 			e.rank.order.Command = command
@@ -125,10 +126,16 @@ func byInsertColumns(t, u rank) int {
 	return cmp.Or(cmp.Compare(t.serial, u.serial), cmp.Compare(t.created, u.created))
 }
 
-// insertedBefore reports whether a row with a command goes before a row of its transaction without one.
-func insertedBefore(known, unknown rank) bool {
+// insertedBefore reports whether a row with a command goes before a row of its transaction without one. alone
+// means that the transaction has no other row without a command.
+func insertedBefore(known, unknown rank, alone bool) bool {
 	if byColumns := byInsertColumns(known, unknown); byColumns != 0 {
 		return byColumns < 0
+	}
+	// Such a row is probably the transaction's first write, and was never replayed. The order of pages cannot refute
+	// that, because a smaller row that follows can fill the end of an earlier page.
+	if alone && !known.samePage(unknown) {
+		return false
 	}
 	// A table mostly fills its pages in order. Nothing orders two tables, so there 0 is taken to be the first command.
 	byPosition := cmp.Or(cmp.Compare(known.block, unknown.block), cmp.Compare(known.line, unknown.line))

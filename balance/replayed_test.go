@@ -164,7 +164,15 @@ func TestReplayedRowsWithMissingOrContrarySigns(t *testing.T) {
 			[]rank{{order: command(1), created: 2, line: 1}, {order: command(0), created: 1, line: 2}}, []int64{1, 0}, true,
 		},
 		"the next page": {
-			[]rank{{order: command(1), block: 1}, {order: command(0), block: 2}}, []int64{0, 1}, true,
+			[]rank{{order: command(1), block: 1}, {order: command(0), block: 2}, {order: command(0), block: 2, line: 1}},
+			[]int64{0, 1, 2},
+			true,
+		},
+		"the row after a first write has filled an earlier page": {
+			[]rank{{order: command(0), block: 2}, {order: command(1), block: 1}}, []int64{0, 1}, true,
+		},
+		"the next line": {
+			[]rank{{order: command(1), line: 1}, {order: command(0), line: 2}}, []int64{0, 1}, false,
 		},
 		"another table": {
 			[]rank{{order: command(0), heap: 2, block: 2}, {order: command(1), heap: 1}}, []int64{0, 1}, true,

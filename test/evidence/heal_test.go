@@ -42,6 +42,8 @@ func TestHeal(t *testing.T) {
 			s.Expect(0, fixture.Reply{"stored": s.Written}, "verify")
 			s.Expect(0, nil, "status", "--relay=")
 			harness.Says(s.T, "doctor", harness.Answer(s.World, "doctor"), "exact: track_commit_timestamp is on")
+			s.Exec(`ALTER TABLE outbox ALTER created_at SET DEFAULT now()`)
+			harness.Says(s.T, "doctor", harness.Answer(s.World, "doctor"), "exact between transactions:", "clock_timestamp()")
 		},
 		"a horizon without its receipts": func(s *fixture.Scene) {
 			deliverAudited(s, 3)

@@ -34,6 +34,7 @@ func TestRepairKeepsTheOrderWithinATransaction(t *testing.T) {
 		"equal times on one page":                 {crashes, "on", atBegin, onePage, true},
 		"equal times on several pages":            {crashes, "on", atBegin, manyPages, false},
 		"backdated rows and a clean restart":      {restartsCleanly, "on", descending, pageEach, false},
+		"equal times and a filled gap":            {fillsAGapAndRestarts, "on", atBegin, pageEach, false},
 		"a crash with local times east of UTC":    {crashesWithLocalTimes, "off", atInsert + " AT TIME ZONE INTERVAL '9 h'", manyPages, false},
 		"a crash with numbered, backdated events": {crashesWithNumbers, "on", descending, manyPages, false},
 		"equal times without a replay":            {keepsRunning, "on", atBegin, pageEach, true},
@@ -62,7 +63,7 @@ func TestRepairKeepsTheOrderWithinATransaction(t *testing.T) {
 	}
 }
 
-// A fate calls writeAcrossCheckpoint, and then does something to the server.
+// A fate commits one transaction, and then does something to the server.
 type fate func(*fixture.Scene, *sandbox.Postgres)
 
 // writeAcrossCheckpoint commits one transaction with a statement for each event. The first insert after the checkpoint
@@ -99,6 +100,21 @@ func crashesWithNumbers(s *fixture.Scene, pg *sandbox.Postgres) {
 
 func restartsCleanly(s *fixture.Scene, pg *sandbox.Postgres) {
 	writeAcrossCheckpoint(s)
+	stopAndStart(s, pg, sandbox.Fast)
+}
+
+// The transaction's first write begins a new page, and its second row fits only into the end of the page before.
+func fillsAGapAndRestarts(s *fixture.Scene, pg *sandbox.Postgres) {
+	s.Exec(`CREATE SEQUENCE inserts;
+		ALTER TABLE outbox ALTER filler SET DEFAULT repeat('x', ('{7000,2000}'::int[])[nextval('inserts')])`)
+	s.Exec("BEGIN")
+	for range 2 {
+		s.Write(1)
+	}
+	s.Exec("COMMIT")
+	if pages := s.Text(`SELECT array_agg((ctid::text::point)[0] ORDER BY payload) FROM outbox`); pages != "{0,1,0}" {
+		s.T.Fatalf("the rows are on the pages %s", pages)
+	}
 	stopAndStart(s, pg, sandbox.Fast)
 }
 

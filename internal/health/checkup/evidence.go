@@ -25,7 +25,7 @@ func (s *inspection) checkEvidence(ctx context.Context, commitTimestamps bool) (
 		if err != nil {
 			return err
 		}
-		l = append(l, judgeRepairOrder(tables, commitTimestamps)...)
+		l = append(l, checkRepairOrder(ctx, conn, tables, commitTimestamps)...)
 		l = append(l, checkTimeIndex(ctx, conn, tables)...)
 		l = append(l, checkIDDefault(ctx, conn, tables)...)
 		if s.state.Slot == nil {
