@@ -191,6 +191,9 @@ func (l *leader) takeWake() bool {
 // loop checks everything that may have changed, then waits for the next event, answer or deadline. In each state it
 // reads from PostgreSQL, answers it and confirms. The end of ctx asks the relay to stop. work is the context of the
 // tasks, which go on while the relay drains.
+//
+// collect, resuming and publishing use the connection to NATS, where a slow link can block them. So the clock is read
+// again after each, or the next step's deadlines and delays would begin in the past.
 func (l *leader) loop(ctx, work context.Context) error {
 	for {
 		l.takeWake()
@@ -198,12 +201,13 @@ func (l *leader) loop(ctx, work context.Context) error {
 		l.noteTurn(now)
 		l.askedToStop(ctx, now)
 		l.collect(now)
-		if err := l.resuming(work, now); err != nil {
+		if err := l.resuming(work, time.Now()); err != nil {
 			return err
 		}
-		if err := l.publishing(work, now); err != nil {
+		if err := l.publishing(work, time.Now()); err != nil {
 			return err
 		}
+		now = time.Now()
 		l.pollCommits(work, now)
 		if err := l.confirm(now); err != nil {
 			return err

@@ -21,7 +21,7 @@ func (l *leader) collect(now time.Time) {
 		l.stored(&oldest, now)
 	}
 	if err != nil {
-		l.interrupted(err, now)
+		l.interrupted(err)
 	}
 }
 
@@ -56,7 +56,7 @@ func (l *leader) warnIfStoredAgain(ev *outbox.Event) {
 func (l *leader) publishing(work context.Context, now time.Time) error {
 	l.parked(now)
 	if err := l.publisher.Publish(now); err != nil {
-		return l.refused(work, err, now)
+		return l.refused(work, err, time.Now()) // Publish may have blocked
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func (l *leader) resuming(work context.Context, now time.Time) error {
 	if l.publisher.Publishing() {
 		return nil
 	}
-	if err := l.resumed(now); err != nil {
+	if err := l.resumed(); err != nil {
 		return err
 	}
 	if l.awaitsAttempt() && !now.Before(l.resume.at) {
@@ -63,7 +63,7 @@ const repairPause = 300 * time.Millisecond
 
 // interrupted pauses publishing after err has ended an epoch, or an attempt to begin one. It schedules the next
 // attempt, and puts err into the status and the log.
-func (l *leader) interrupted(err error, now time.Time) {
+func (l *leader) interrupted(err error) {
 	epochErr, epochEnded := errors.AsType[*publisher.EpochError](err)
 	say := l.log.Warn
 	wait := l.resume.retry.next()
@@ -71,7 +71,7 @@ func (l *leader) interrupted(err error, now time.Time) {
 		say = l.log.Debug
 		wait = repairPause
 	}
-	l.resume.at = now.Add(wait)
+	l.resume.at = time.Now().Add(wait)
 	l.resume.attempt++
 	l.setState(l.stateOr(StateResuming), err.Error())
 	events, _ := l.publisher.Pending()
@@ -90,7 +90,7 @@ func (l *leader) interrupted(err error, now time.Time) {
 // epoch with what the attempt has read from the stream. After a failure it schedules the next attempt. It returns an
 // error only if PostgreSQL must send the unconfirmed events again, which takes a new session: the stream has lost acked
 // messages, or lacks an event that has left the window.
-func (l *leader) resumed(now time.Time) error {
+func (l *leader) resumed() error {
 	attempt := l.resume.task
 	if attempt == nil || !attempt.ended() {
 		return nil
@@ -107,7 +107,7 @@ func (l *leader) resumed(now time.Time) error {
 	storedBefore := l.publisher.Stored()
 	if err := l.beginEpoch(attempt); err != nil {
 		l.resume.unreachable = true
-		l.interrupted(err, now)
+		l.interrupted(err)
 		return nil
 	}
 	l.epochBegan(attempt.value, storedBefore)

@@ -67,7 +67,7 @@ func (s *Session) Flush(now time.Time) error {
 		b[33] = 1
 	}
 
-	if err := s.send(b[:], now.Add(s.timeout/3)); err != nil {
+	if err := s.send(b[:]); err != nil {
 		s.broken = true
 		return fmt.Errorf("send status update: %w", err)
 	}
@@ -88,9 +88,9 @@ func (s *Session) needsAnswer(now time.Time) bool {
 	return !moves || !heardLately
 }
 
-// send writes one CopyData message.
-func (s *Session) send(data []byte, deadline time.Time) error {
-	if err := s.net.SetWriteDeadline(deadline); err != nil {
+// send writes one CopyData message. It reads the clock itself, because the caller may have been blocked since it did.
+func (s *Session) send(data []byte) error {
+	if err := s.net.SetWriteDeadline(time.Now().Add(s.timeout / 3)); err != nil {
 		return err
 	}
 	s.front.Send(&pgproto3.CopyData{Data: data})

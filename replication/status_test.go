@@ -215,3 +215,18 @@ func TestReport_Due(t *testing.T) {
 		report(4100*ms, true, 7100*ms, 1)
 	})
 }
+
+// The caller has read the clock, and has then been blocked in a write to NATS.
+func TestFlush_WithAStaleTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, srv := open(t, testTimeout)
+		s.Confirm(5)
+		if err := s.Flush(time.Now().Add(-testTimeout / 2)); err != nil {
+			t.Fatal(err)
+		}
+		if u := srv.nextUpdate(t); u.Flush != 5 {
+			t.Errorf("confirmed %+v", u)
+		}
+	})
+}
