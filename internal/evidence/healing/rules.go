@@ -25,7 +25,7 @@ const (
 	LoopRepairs = 10
 	LoopPeriod  = 10 * time.Minute
 
-	mostLag = time.Minute // of a promoted standby; a server that is further behind counts as a restore or a clone
+	mostLag = time.Minute // of a promoted standby; a server that is further behind may be a restore or a clone
 )
 
 // Facts are what the rules ask about. The zero value of each is no obstacle, so they can be judged as they are
@@ -102,10 +102,18 @@ func Judge(f Facts) Refusal {
 			Clone, "the stream has had events of this slot from another server while this one was running as a primary: this is a clone or a second primary",
 			"give a clone its own stream; if this database is to succeed the other one, stop that one's relays, then:\nrelay repair --take-over",
 		}},
-		{f.RolledBack > 0 && (f.Restored || f.Lag > mostLag), Refusal{
+		{f.RolledBack > 0 && f.Restored, Refusal{
 			Restore, fmt.Sprintf("the stream has had up to %d events that this database lacks, and no failover explains them: "+
 				"this is a restore or a clone, or their rows were deleted", f.RolledBack),
 			lines("give a clone its own stream; after a restore:", f.AdvanceSQL, f.RenumberSQL, fixRepair),
+		}},
+		{f.RolledBack > 0 && f.Lag > mostLag, Refusal{
+			Restore, fmt.Sprintf("this server was promoted without up to %d stored events, which span %s: "+
+				"it is a standby that was that far behind, a point-in-time recovery, or a clone", f.RolledBack, f.Lag.Round(time.Second)),
+			lines("give a clone its own stream",
+				"after a point-in-time recovery, first follow docs/maintenance.md#restore-a-backup",
+				"after a failover, make sure that the former primary stays down",
+				"then, after either a recovery or a failover:", f.AdvanceSQL, f.RenumberSQL, fixRepair),
 		}},
 		{f.RolledBack > 0 && f.Reissue, Refusal{
 			Reissue, fmt.Sprintf("the failover has rolled back up to %d stored events, whose numeric ids can be issued again", f.RolledBack),

@@ -1,6 +1,7 @@
 package healing
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -13,7 +14,7 @@ func TestJudge(t *testing.T) {
 	}{
 		{Facts{}, ""},
 		{Facts{Repairs: LoopRepairs - 1, RolledBack: 9, Lag: time.Minute}, ""},
-		{Facts{Lag: time.Hour, Reissue: true}, ""}, // nothing was rolled back
+		{Facts{Restored: true, Lag: time.Hour, Reissue: true}, ""}, // nothing was rolled back
 		{Facts{Unrecorded: true}, Unrecorded},
 		{Facts{Dropped: true}, Dropped},
 		{Facts{Gap: "why"}, Gap},
@@ -31,6 +32,16 @@ func TestJudge(t *testing.T) {
 	} {
 		if got := Judge(c.Facts); got.Rule != c.want || (got.Text == "" || got.Fix == "") != (c.want == "") {
 			t.Errorf("%+v: %+v, want %q", c.Facts, got, c.want)
+		}
+	}
+}
+
+func TestLongRollbackNamesThePromotion(t *testing.T) {
+	t.Parallel()
+	got := Judge(Facts{RolledBack: 2, Lag: 66 * time.Second, AdvanceSQL: "SELECT setval();"})
+	for _, want := range []string{"was promoted", "span 1m6s", "a standby", "point-in-time", "clone", "failover:\nSELECT setval();"} {
+		if !strings.Contains(got.Text+got.Fix, want) {
+			t.Errorf("%+v lacks %q", got, want)
 		}
 	}
 }
