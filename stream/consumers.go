@@ -229,21 +229,44 @@ func JudgeConsumers(stream string, all []Consumer, after time.Duration, level fi
 // explainStandstill says why a consumer acks nothing, and what to do. name is its stream and name, for a command.
 func (c Consumer) explainStandstill(name string) (why, fix string) {
 	const logFix = "see the log of its service, and restart the service if a handler hangs"
+	const startFix = "start its service, or if that runs, see its log: all its handlers may hang or fail, and some " +
+		"clients stop reading at a header that is not ASCII; delete the consumer only if nobody needs it any more"
 	switch {
 	case c.Paused:
 		return "it is paused", "if that should end: nats consumer resume " + name
 	case c.blocked():
 		why = fmt.Sprintf("its window of %d messages is full, and the oldest is of aggregate %.100q", c.info.AckPending, c.oldestAggregate)
 		return why, logFix + "\nif one event keeps failing, Hold in inbox.Config lets the other aggregates pass"
-	case !c.Asked:
-		return "no process asks for them", "start its service, or if that runs, see its log: some clients stop reading " +
-			"at a header that is not ASCII; delete the consumer only if nobody needs it any more"
+	case c.Asked:
+		return "its processes ask for messages and ack none" + c.oldestText(), logFix
+	case c.info.AckPending == 0:
+		return "no process asks for them", startFix
 	}
-	why = "its processes ask for messages and ack none"
+	// A service with one event in flight has no pull request while its handler runs. Only its deliveries show it.
+	if sinceDelivery := c.At.Sub(c.info.Delivered.Last); sinceDelivery < longestAttempt {
+		why = fmt.Sprintf("a process got a message %s ago, and has not acked it", human.Span(sinceDelivery))
+		return why + c.oldestText(), "see the log of its service: the event's handler hangs or keeps failing, " +
+			"unless the service has just stopped"
+	}
+	return "no process asks for them" + c.oldestText(), startFix
+}
+
+// longestAttempt is the time within which a running service is expected to fetch its unacked message again. The
+// packages for Python and TypeScript give a handler 30 s by default.
+const longestAttempt = 2 * time.Minute
+
+// oldestText returns a clause that names the oldest event without an ack, as far as its message does.
+func (c Consumer) oldestText() (text string) {
+	if c.oldestEvent != "" {
+		text += fmt.Sprintf(" event %.100q", c.oldestEvent)
+	}
 	if c.oldestAggregate != "" {
-		why += fmt.Sprintf(", and the oldest is of aggregate %.100q", c.oldestAggregate)
+		text += fmt.Sprintf(" of aggregate %.100q", c.oldestAggregate)
 	}
-	return why, logFix
+	if text == "" {
+		return ""
+	}
+	return "; the oldest is" + text
 }
 
 func waits(n uint64) string {

@@ -127,6 +127,38 @@ func TestJudgeConsumers(t *testing.T) {
 	}
 }
 
+// A service in Python or TypeScript has no pull request while its handler runs.
+func TestHangingServiceIsNotTakenForAStoppedOne(t *testing.T) {
+	t.Parallel()
+	nc, s := outboxStream(t, 0)
+	header := nats.Header{"Nats-Msg-Id": {"e1"}, "Relay-Aggregate-Id": {"order-7"}}
+	if _, err := nc.RequestMsg(&nats.Msg{Subject: "outbox.a", Header: header}, sandbox.Patience); err != nil {
+		t.Fatal(err)
+	}
+	consumer, err := s.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "shipping", MaxAckPending: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	expect := func(later time.Duration, want string) {
+		t.Helper()
+		view, err := NewViewer(nc, "", "OUTBOX").Look(t.Context(), 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		view.Consumers[0].At = view.Consumers[0].At.Add(later)
+		if l := JudgeConsumers("OUTBOX", view.Consumers, 0, finding.Warn); len(l) != 1 || !strings.HasSuffix(l[0].Text, want) {
+			t.Errorf("after %s: %+v, want %q", later, l, want)
+		}
+	}
+	expect(0, "no process asks for them")
+	if _, err := consumer.Next(); err != nil {
+		t.Fatal(err)
+	}
+	const oldest = `; the oldest is event "e1" of aggregate "order-7"`
+	expect(31*time.Second, "ago, and has not acked it"+oldest)
+	expect(StuckAfter, "no process asks for them"+oldest)
+}
+
 // The viewer's connection lasts as long as Prometheus scrapes, so it must notice a permission that is granted later.
 func TestViewerAsksAgainAfterARefusal(t *testing.T) {
 	t.Parallel()
