@@ -41,7 +41,8 @@ func (a *app) inboxDiscard(ctx context.Context, i consumerInbox, ids []string) e
 			return fmt.Errorf("the inbox's tables are missing or of an earlier version: %s", refused.Message)
 		}
 		if errors.Is(err, inbox.ErrNotDead) {
-			fix = "relay inbox dead" + i.flags()
+			fix = "relay inbox dead" + i.flags() +
+				"\nan event in the stream or in inbox_held can be discarded only once it has become a dead letter"
 		}
 		return err
 	})

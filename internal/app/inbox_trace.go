@@ -127,7 +127,7 @@ func (c tracedConsumer) progressText() string {
 	case c.EffectAt != nil: // handled or discarded
 		return string(c.Effect) + " at " + c.EffectAt.Format(time.RFC3339)
 	case c.Effect == effects.Waiting:
-		return "held behind an earlier event of its aggregate, or until its next attempt"
+		return "held in the consumer's database: in work, behind an earlier event of its aggregate, or awaiting an attempt"
 	case c.Effect == noRecord:
 		return "acked, without a record in the consumer's database: pruned, lost, or left out by an earlier filter"
 	}
