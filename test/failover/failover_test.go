@@ -3,6 +3,8 @@
 package main
 
 import (
+	"errors"
+	"io"
 	"os"
 	"strings"
 	"testing"
@@ -59,6 +61,52 @@ func TestOnlyDocumentedLimitsAreExcused(t *testing.T) {
 	} {
 		if err := tt.tally.excuse(tt.setup, tt.reported).err(); (err != nil) != tt.fails {
 			t.Errorf("%s, %+v, reported %t: got %v", tt.setup, tt.tally, tt.reported, err)
+		}
+	}
+}
+
+func TestWhichSeedsArePlayed(t *testing.T) {
+	hasCases := func(p *promotion) {
+		p.seen.short = 1
+		p.seen.late = 1
+		p.gaveWay = 1
+	}
+	fails := func(p *promotion) { p.err = errors.New("a goal is missed") }
+	isSlow := func(p *promotion) {
+		fails(p)
+		p.onlySlow = true
+	}
+	type plays = map[int]func(*promotion) // by their number
+	for name, c := range map[string]struct {
+		outcomes       plays
+		seeds, repeats int
+	}{
+		"the cases occur":       {plays{1: hasCases}, 2, 0},
+		"they occur late":       {plays{5: hasCases}, 5, 0},
+		"they never occur":      {plays{}, 2 + mostFurtherSeeds, 0},
+		"a fault":               {plays{1: fails}, 2, 0},
+		"a busy moment":         {plays{1: isSlow, 3: hasCases}, 2, 1},
+		"a machine that crawls": {plays{1: isSlow, 3: isSlow}, 2, 1},
+	} {
+		o := options{promotions: 2, parallel: 1, ends: ends, shortPath: true, migrations: true}
+		played := 0
+		all := playSeeds(t.Context(), o, setups.NewGenerator(setups.WithoutFaults()), io.Discard, func(p *promotion) {
+			played++
+			if outcome := c.outcomes[played]; outcome != nil {
+				outcome(p)
+			}
+		})
+		if len(all) != c.seeds || played != c.seeds+c.repeats {
+			t.Errorf("%s: %d seeds are played %d times", name, len(all), played)
+		}
+	}
+}
+
+func TestSlowPromotionWithALossIsNotRepeated(t *testing.T) {
+	for lost, want := range []bool{true, false} {
+		seen := observed{prediction: "yes", rate: leastRate - 1, tally: tally{lost: lost}}
+		if got := seen.missesOnlyTheRate(setups.Plain(), circumstances{}); got != want {
+			t.Errorf("with %d lost events: %t", lost, got)
 		}
 	}
 }

@@ -147,6 +147,13 @@ func (o *observed) judge(s setups.Setup, c circumstances) error {
 	return errors.Join(missed...)
 }
 
+// missesOnlyTheRate reports whether the promotion has failed for the machine's speed alone.
+func (o *observed) missesOnlyTheRate(s setups.Setup, c circumstances) bool {
+	fast := *o
+	fast.rate = leastRate
+	return o.rate < leastRate && fast.judge(s, c) == nil
+}
+
 // needless reports whether relay has asked about ids that could not be issued again.
 func (o *observed) needless() bool { return o.person() == forIDs && !o.reissuable }
 

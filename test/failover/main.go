@@ -16,9 +16,8 @@
 // With --short-path, relay is built to treat every table as a large one. Backdated rows then commit during the outage, and a
 // second failover follows half of the first ones. With --migrations, an ALTER TABLE without a lock_timeout meets the repairs and
 // the last verify while they have locked the outbox, and mostly NATS is silent until it has ended.
-// With --short-path, a run can rarely fail with "a clone or a second primary": the frozen leader stores an event after
-// a promotion, and a message without a receipt leaves the stream before the repair. See "Refusals" in
-// docs/reference/repair.md.
+// Further seeds follow until each of these two flags has had its case. A seed whose only miss is the writer's rate is
+// repeated alone.
 //
 // The second part runs two-node Patroni clusters, and says how to get Patroni, etcd and a full PostgreSQL if they are missing.
 // It fails if an event is lost, duplicated or reordered, if a relay exits, if delivery does not resume, or if a commit is

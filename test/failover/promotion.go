@@ -39,6 +39,9 @@ type promotion struct {
 
 	seen      observed
 	backdated backdated
+
+	onlySlow bool  // the writer's rate is the only goal that it has missed
+	err      error // of the whole promotion
 }
 
 func (p *promotion) plot(ctx context.Context) error {
@@ -65,6 +68,7 @@ func (p *promotion) plot(ctx context.Context) error {
 		return err
 	}
 	p.say("%s, %s: %s", p.drawn, p.circumstances, &p.seen)
+	p.onlySlow = p.seen.missesOnlyTheRate(p.drawn, p.circumstances)
 	return p.seen.judge(p.drawn, p.circumstances)
 }
 

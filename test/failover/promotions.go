@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 
@@ -59,37 +60,85 @@ func (c circumstances) String() string {
 	return strings.Join(words, " ")
 }
 
+// mostFurtherSeeds bounds the promotions that are added for a case that the others have not had. About a quarter of the
+// set-ups can have a late event.
+const mostFurtherSeeds = 40
+
+// newPromotion returns the promotion of o.seed.
+func newPromotion(o options, drawn setups.Setup, out io.Writer) *promotion {
+	return &promotion{
+		run:           run{options: o, setup: setup{name: fmt.Sprint("seed-", o.seed)}, drawn: drawn, out: out, brief: true},
+		circumstances: drawCircumstances(o.seed, drawn, o.ends),
+		migrating:     newMigrating(o.seed),
+	}
+}
+
 // promoteAll plays the promotions of plain PostgreSQL, each on servers of its own.
 func promoteAll(ctx context.Context, o options, out io.Writer) error {
 	generator := setups.NewGenerator(setups.WithoutFaults())
-	all, errs := make([]*promotion, o.promotions), make([]error, o.promotions)
+	all := playSeeds(ctx, o, generator, out, func(p *promotion) { p.err = p.play(ctx, p.plot) })
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	errs := []error{reportPromotions(out, all), reportCases(out, o, all)}
+	_, err := io.WriteString(out, "\n"+generator.Coverage())
+	errs = append(errs, err, countRoundTrips(ctx, o, out))
+	for _, p := range all {
+		if p.err != nil {
+			errs = append(errs, fmt.Errorf("%s (%s, %s): %w", p.setup, p.drawn, p.circumstances, p.err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// playSeeds plays the promotions that o asks for. Neither chance nor a busy moment may fail the run, so it then adds
+// seeds while a case is missing, and repeats each promotion that was merely slow.
+func playSeeds(ctx context.Context, o options, generator *setups.Generator, out io.Writer, play func(*promotion)) (all []*promotion) {
+	draw := func() *promotion {
+		var drawn setups.Setup
+		o.seed, drawn = generator.Next(o.seed, o.only)
+		p := newPromotion(o, drawn, out)
+		all = append(all, p)
+		o.seed++
+		return p
+	}
 	var playing sync.WaitGroup
 	turns := make(chan struct{}, o.parallel)
-	for i := range all {
-		seed, drawn := generator.Next(o.seed, o.only)
-		p := &promotion{circumstances: drawCircumstances(seed, drawn, o.ends), migrating: newMigrating(seed)}
-		p.options, p.setup, p.drawn, p.out = o, setup{name: fmt.Sprint("seed-", seed)}, drawn, out
-		p.brief = true
-		all[i], o.seed = p, seed+1
-		if turns <- struct{}{}; ctx.Err() != nil {
-			playing.Wait()
-			return context.Cause(ctx)
-		}
+	for len(all) < o.promotions && ctx.Err() == nil {
+		p := draw()
+		turns <- struct{}{}
 		playing.Go(func() {
 			defer func() { <-turns }()
-			if err := p.play(ctx, p.plot); err != nil {
-				errs[i] = fmt.Errorf("%s (%s, %s): %w", p.setup, p.drawn, p.circumstances, err)
-			}
+			play(p)
 		})
 	}
 	playing.Wait()
-	errReport := reportPromotions(out, all)
+	for i := 0; i < len(all) && ctx.Err() == nil; i++ {
+		if p := all[i]; p.onlySlow {
+			p.say("only the rate was too low, so this seed is repeated alone")
+			all[i] = newPromotion(p.options, p.drawn, out)
+			play(all[i])
+		}
+		if isLast := i == len(all)-1; isLast && needsFurtherSeed(o, all) {
+			play(draw())
+		}
+	}
+	return all
+}
+
+// needsFurtherSeed reports whether the run would fail only for a case that no promotion has had, and may still draw.
+func needsFurtherSeed(o options, all []*promotion) bool {
+	failed := slices.ContainsFunc(all, func(p *promotion) bool { return p.err != nil })
+	return !failed && len(all) < o.promotions+mostFurtherSeeds && reportCases(io.Discard, o, all) != nil
+}
+
+// reportCases prints how often the cases of --short-path and --migrations have occurred, and fails if one has not.
+func reportCases(out io.Writer, o options, all []*promotion) (err error) {
 	if o.shortPath {
-		errReport = errors.Join(errReport, reportPaths(out, all))
+		err = reportPaths(out, all)
 	}
 	if o.migrations {
-		errReport = errors.Join(errReport, reportMigrations(out, all))
+		err = errors.Join(err, reportMigrations(out, all))
 	}
-	_, err := io.WriteString(out, "\n"+generator.Coverage())
-	return errors.Join(errReport, err, countRoundTrips(ctx, o, out), errors.Join(errs...))
+	return err
 }

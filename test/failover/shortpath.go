@@ -7,12 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/sandbox"
@@ -67,12 +69,28 @@ func (p *promotion) awaitPoint(ctx context.Context) error {
 	})
 }
 
-// unseen runs a failover while the relays are frozen, and then commits backdated rows in a long transaction. A leader that
-// had seen them would widen its window.
+// unseen runs a failover while the relays are frozen or dead, and then commits backdated rows in a long transaction. A
+// leader that had seen them would widen its window.
 func (p *promotion) unseen(ctx context.Context, failOver func(context.Context) error) error {
 	if !p.backdates() {
 		return failOver(ctx)
 	}
+	// A frozen leader can store its last events after the promotion. If their messages then leave the stream, that is
+	// the evidence of a second primary, and relay rightly refuses: see "Refusals" in docs/reference/repair.md.
+	without := p.whileFrozen
+	if removesMessages(p.drawn) {
+		without = p.whileDead
+	}
+	return without(ctx, func(ctx context.Context) error {
+		if err := failOver(ctx); err != nil {
+			return err
+		}
+		p.backdated.written += backdatedRows
+		return p.primary.query(ctx, "shop", fmt.Sprintf(backdatedSQL+"; SELECT pg_sleep(%f)", backdatedRows, longTransaction.Seconds()))
+	})
+}
+
+func (p *promotion) whileFrozen(ctx context.Context, do func(context.Context) error) error {
 	signal := func(s syscall.Signal) {
 		for _, relay := range p.running {
 			_ = relay.Signal(s) // awaitOutcome notices an exit
@@ -80,11 +98,42 @@ func (p *promotion) unseen(ctx context.Context, failOver func(context.Context) e
 	}
 	signal(syscall.SIGSTOP)
 	defer signal(syscall.SIGCONT)
-	if err := failOver(ctx); err != nil {
+	return do(ctx)
+}
+
+// whileDead kills the relays, calls do once their last messages are stored, and starts new relays.
+func (p *promotion) whileDead(ctx context.Context, do func(context.Context) error) error {
+	for _, relay := range p.running {
+		if !relay.Running() {
+			return errors.New("a relay has exited before the promotion")
+		}
+		if err := relay.Kill(); err != nil {
+			return err
+		}
+	}
+	if err := p.awaitLastPublishes(ctx); err != nil {
 		return err
 	}
-	p.backdated.written += backdatedRows
-	return p.primary.query(ctx, "shop", fmt.Sprintf(backdatedSQL+"; SELECT pg_sleep(%f)", backdatedRows, longTransaction.Seconds()))
+	if err := do(ctx); err != nil {
+		return err
+	}
+	return p.startTwoRelays(ctx)
+}
+
+// awaitLastPublishes waits until NATS has read the dead relays' connections to their end, and the stream has worked off
+// its queue. A message that the stream must refuse shows the latter, because it takes its turn in that queue.
+func (p *promotion) awaitLastPublishes(ctx context.Context) error {
+	err := await(ctx, "only the subscriber is connected to NATS", func() (bool, error) {
+		return p.broker.Server().NumClients() == 1, nil
+	})
+	if err != nil {
+		return err
+	}
+	_, err = p.js.Publish(ctx, liveSubject, nil, jetstream.WithExpectLastSequence(math.MaxInt32))
+	if _, refused := errors.AsType[*jetstream.APIError](err); refused {
+		return nil
+	}
+	return err
 }
 
 // failOverAgain changes the timeline and loses the slot once more, while the sweep of the first repair may still be due.
