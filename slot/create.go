@@ -53,7 +53,7 @@ type Created struct {
 	// ResendSQL reinserts the next batch of earlier rows, oldest first, so that the slot delivers them: repeat it until
 	// it inserts none. Unlike a repair it also sends rows that the stream has. Empty without such rows, or with several
 	// tables. Run it soon: it finds the rows by their xmin, and VACUUM FREEZE makes delivered rows look as old. It is a
-	// DELETE and an INSERT, so triggers fire and foreign keys cascade.
+	// DELETE and an INSERT, so triggers fire and foreign keys cascade. It does not keep a transaction's order.
 	ResendSQL string
 	// Unrecorded is set if the slot's begin could not be recorded. It says how to get the privilege for that.
 	Unrecorded string

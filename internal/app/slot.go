@@ -63,7 +63,7 @@ type createdSlot struct {
 	Joined             []string `json:"joined"`       // tables that an existing slot delivers from now on
 	EarlierRows        *int64   `json:"earlier_rows"` // pre-existing rows, which the slot does not deliver
 	OwnerSQL           *string  `json:"owner_sql"`    // for the publication's owner, if relay could not record the slot's start
-	ResendSQL          *string  `json:"resend_sql"`   // superseded by relay repair
+	ResendSQL          *string  `json:"resend_sql"`   // superseded by relay repair; does not keep a transaction's order
 }
 
 // printSlot prints the result of slot create, which is also a step of relay setup.

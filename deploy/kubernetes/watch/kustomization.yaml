@@ -22,7 +22,7 @@ configMapGenerator:
       # A NATS user with a password, as in docs/production.md. It also needs the patch below.
       # - NATS_USER=watcher
       # - NATS_PASSWORD_FILE=/etc/relay/nats-password
-      # For a service that does not use package inbox:
+      # For a service that does not use Go's package inbox:
       # - RELAY_STREAM=OUTBOX
 # For any NATS login but a credentials file:
 # patches: [{path: no-creds.yaml}]
