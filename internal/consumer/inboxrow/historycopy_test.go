@@ -25,7 +25,9 @@ func filtersOf(t *testing.T, text string) (filters []Filter) {
 		if _, err := fmt.Sscanf(minutes, "%d-%d", &first, &last); err != nil {
 			t.Fatal(err)
 		}
-		filters = append(filters, Filter{strings.Split(subjects, ""), position(first), position(last), afterGap})
+		filters = append(filters, Filter{
+			Subjects: strings.Split(subjects, ""), First: position(first), Last: position(last), AfterGap: afterGap,
+		})
 	}
 	return filters
 }
