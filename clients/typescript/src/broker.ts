@@ -1,7 +1,8 @@
-// The service's connection to NATS.
+// The replica's connection to NATS. No error quotes the URL, which can have a password.
 
 import { unescape as decode } from "node:querystring";
 import { setTimeout as sleep } from "node:timers/promises";
+import { type ApiError, JetStreamApiError } from "@nats-io/jetstream";
 import {
   connect,
   InvalidArgumentError,
@@ -11,28 +12,54 @@ import {
 import { type Config, defined } from "./config.js";
 import { describe } from "./errors.js";
 
-/** Waits for a server, and returns nothing if the service is stopped first. The client then reconnects by itself. */
-export async function connectBroker(config: Config): Promise<NatsConnection | undefined> {
-  const options = { name: config.name, ...optionsOf(config.natsUrl), ...defined(config.natsOptions ?? {}) };
-  while (!config.signal.aborted) {
-    try {
-      const nc = await connect(options);
-      restoreServers(nc, [options.servers ?? []].flat());
-      void logErrors(nc, config); // until the connection is closed
-      return nc;
-    } catch (err) {
-      if (err instanceof InvalidArgumentError) throw new TypeError(`natsOptions: ${err.message}`);
-      config.log.warn(`cannot connect to NATS, waiting: ${describe(err)}`);
-      await sleep(1000);
-    }
-  }
-  return undefined;
-}
+/** The loops share it. */
+export class Broker {
+  readonly client: NatsConnection;
 
-/** Sends the last ack, unless the server is away. */
-export async function closeBroker(nc: NatsConnection): Promise<void> {
-  await Promise.race([nc.flush().catch(() => {}), sleep(2000, undefined, { ref: false })]);
-  await nc.close();
+  private constructor(client: NatsConnection) {
+    this.client = client;
+  }
+
+  /** Waits for a server, and returns nothing if the service is stopped first. The client then reconnects by itself. */
+  static async connect(config: Config): Promise<Broker | undefined> {
+    const options = { name: config.name, ...optionsOf(config.natsUrl), ...defined(config.natsOptions ?? {}) };
+    while (!config.signal.aborted) {
+      try {
+        const nc = await connect(options);
+        restoreServers(nc, [options.servers ?? []].flat());
+        void logErrors(nc, config); // until the connection is closed
+        return new Broker(nc);
+      } catch (err) {
+        if (err instanceof InvalidArgumentError) throw new TypeError(`natsOptions: ${err.message}`);
+        config.log.warn(`cannot connect to NATS, waiting: ${describe(err)}`);
+        await sleep(1000);
+      }
+    }
+    return undefined;
+  }
+
+  /** Calls JetStream's API. */
+  async request<T>(api: string, body?: object): Promise<T> {
+    const payload = body ? JSON.stringify(body) : "";
+    const reply = await this.client.request(`$JS.API.${api}`, payload, { timeout: 5000 }).catch((cause: unknown) => {
+      throw new Error(`NATS does not answer ${api}`, { cause });
+    });
+    const answer = reply.json<T & { error?: ApiError }>();
+    if (answer.error)
+      throw new JetStreamApiError({ ...answer.error, description: `${api}: ${answer.error.description}` });
+    return answer;
+  }
+
+  async checkOpen(): Promise<void> {
+    if (this.client.isClosed())
+      throw new Error("NATS has closed the connection", { cause: await this.client.closed() });
+  }
+
+  /** Sends the last ack, unless the server is away. */
+  async close(): Promise<void> {
+    await Promise.race([this.client.flush().catch(() => {}), sleep(2000, undefined, { ref: false })]);
+    await this.client.close();
+  }
 }
 
 /** The client ignores the scheme and the login of a URL, so they become options. */
@@ -69,5 +96,6 @@ function restoreServers(nc: NatsConnection, servers: string[]): void {
 async function logErrors(nc: NatsConnection, config: Config): Promise<void> {
   for await (const status of nc.status()) {
     if (status.type === "error") config.log.warn(`NATS: ${describe(status.error)}`);
+    if (status.type === "disconnect") config.log.warn("NATS: the connection is lost, reconnecting");
   }
 }

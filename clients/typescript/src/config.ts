@@ -1,4 +1,4 @@
-// The argument of serve, and its checks. No error quotes a URL, which can have a password.
+// The argument of serve, and its checks. login.ts and broker.ts check the URLs.
 
 import { types } from "node:util";
 import type { NodeConnectionOptions } from "@nats-io/transport-node";
@@ -9,33 +9,46 @@ import { isPattern, overlap } from "./subjects.js";
 export interface Service {
   /** Of the JetStream consumer, and of the service's records. Under a new name, events take effect again. */
   name: string;
-  /** Of the database that has the effects, with one host or several. Several URLs have spaces between them. */
-  databaseUrl: string;
+  /**
+   * Of the database that has the effects, with one host or several. Several URLs have spaces between them.
+   * It can be a function, which is called for each login.
+   */
+  databaseUrl: string | (() => string | Promise<string>);
   /** One server, or several with commas. */
   natsUrl: string;
   /** By subject, with wildcards if need be. The subjects must not overlap. */
   handlers: Record<string, Handler>;
   /** The stream that has the events; by default OUTBOX. */
   stream?: string;
-  /** The delivery from which a failure makes a dead letter; by default 600. It may be Infinity. */
+  /** The attempt from which a failure makes a dead letter; by default 600. It may be Infinity. */
   attempts?: number;
   /** The time after which a handler has failed; by default 30 000. */
   timeout?: number;
+  /**
+   * How many aggregates are handled at a time, each on its own connection; by default 1. Above 1 the service needs the
+   * watcher, because acked events wait in inbox_held, and order holds only within an aggregate.
+   */
+  concurrency?: number;
   /** A fixed time. Earlier events have no effect. */
   startTime?: Date;
   /** The age at which the ids of handled events are deleted; by default never. */
   pruneOlderThan?: number;
   /** Further options of the NATS client, such as user, pass and tls. */
   natsOptions?: NodeConnectionOptions;
-  /** Once it is aborted, serve finishes the event in flight and returns. */
+  /** It is called once, when both servers have first answered, and is awaited. Its error ends serve. */
+  onReady?: () => unknown;
+  /** Once it is aborted, serve finishes the events in flight and returns. */
   signal?: AbortSignal;
   /** By default the console. */
   log?: Record<"info" | "warn" | "error", (text: string) => unknown>;
 }
 
-export type Config = Service & Required<Pick<Service, "stream" | "attempts" | "timeout" | "signal" | "log">>;
+export type Config = Service &
+  Required<Pick<Service, "stream" | "attempts" | "timeout" | "concurrency" | "signal" | "log">>;
 
 export const DAY = 86_400_000;
+
+const MOST_LOOPS = 1000; // inbox_held has no more rows for them
 
 const NAME = "a name without spaces and without . * > / \\";
 const isName = (value: unknown): boolean => typeof value === "string" && /^[^\s\0.*>/\\]{1,255}$/.test(value);
@@ -46,21 +59,37 @@ const isWithin = (value: unknown, least: number, most: number): boolean =>
 /** Adds the defaults. It checks the types, too, because JavaScript and process.env get past the compiler. */
 export function configOf(service: Service): Config {
   const { signal } = new AbortController();
-  const c = { stream: "OUTBOX", attempts: 600, timeout: 30_000, signal, log: console, ...defined(service) };
+  const c = {
+    stream: "OUTBOX",
+    attempts: 600,
+    timeout: 30_000,
+    concurrency: 1,
+    signal,
+    log: console,
+    ...defined(service),
+  };
   const rules: Record<keyof Service, [holds: boolean, want: string]> = {
     name: [isName(c.name), NAME],
     stream: [isName(c.stream), NAME],
-    databaseUrl: [isText(c.databaseUrl), "a URL"],
+    databaseUrl: [
+      isText(c.databaseUrl) || typeof c.databaseUrl === "function",
+      "a URL, or a function that returns one",
+    ],
     natsUrl: [isText(c.natsUrl), "a URL"],
     handlers: [Object.keys(c.handlers ?? {}).length > 0, "an object with a handler for at least one subject"],
     attempts: [isWithin(c.attempts, 1, Infinity), "a number from 1, or Infinity"],
     timeout: [isWithin(c.timeout, 100, DAY), "milliseconds, from 100 up to a day"],
+    concurrency: [
+      Number.isInteger(c.concurrency) && isWithin(c.concurrency, 1, MOST_LOOPS),
+      `an integer from 1 to ${MOST_LOOPS}`,
+    ],
     startTime: [c.startTime === undefined || Number.isFinite(c.startTime?.getTime?.()), "a valid Date"],
     pruneOlderThan: [
       c.pruneOlderThan === undefined || isWithin(c.pruneOlderThan, 60_000, Number.MAX_SAFE_INTEGER),
       "milliseconds that exceed the stream's max_age",
     ],
     natsOptions: [typeof (c.natsOptions ?? {}) === "object", "an object"],
+    onReady: [c.onReady === undefined || typeof c.onReady === "function", "a function without arguments"],
     signal: [c.signal instanceof AbortSignal, "an AbortSignal"],
     log: [[c.log?.info, c.log?.warn, c.log?.error].every(Boolean), "an object with info, warn and error"],
   };

@@ -4,51 +4,49 @@
 // a subject that the permissions of the production checklist refuse.
 
 import {
-  type ApiError,
   type ConsumerConfig,
   type ConsumerInfo,
   JetStreamApiCodes,
   JetStreamApiError,
-  type JetStreamClient,
-  type JsMsg,
-  jetstream,
   type StreamConfig,
   type StreamInfo,
 } from "@nats-io/jetstream";
-import { type NatsConnection, nanos } from "@nats-io/transport-node";
+import { nanos } from "@nats-io/transport-node";
+import type { Broker } from "./broker.js";
 import type { Config } from "./config.js";
+import { FETCH_WAIT } from "./deliveries.js";
 import { SetupError } from "./errors.js";
 import { overlap, uncovered } from "./subjects.js";
 
-const FETCH_WAIT = 1000;
+const { ConsumerNotFound, StreamNotFound } = JetStreamApiCodes;
+const PENDING_FILTER = "relay.filter_pending"; // in the metadata, as in Go
 const WARN_EVERY = 300_000;
 const MANUAL = "https://github.com/relay/relay/blob/main/docs/";
 
-/** One task owns it. */
+/** The loops share it. */
 export class Consumer {
   readonly #config: Config;
-  readonly #nc: NatsConnection;
-  readonly #js: JetStreamClient;
+  readonly #broker: Broker;
   readonly #path: string;
   readonly #title: string;
   #warned = "";
   #nextWarning = 0;
 
-  constructor(config: Config, nc: NatsConnection) {
+  constructor(config: Config, broker: Broker) {
     this.#config = config;
-    this.#nc = nc;
-    this.#js = jetstream(nc);
+    this.#broker = broker;
     this.#path = `${config.stream}.${config.name}`;
     this.#title = `the JetStream consumer ${JSON.stringify(config.name)}`;
   }
 
   /** Creates the consumer if it is missing, and judges it. One that exists keeps its settings. */
-  async ensure(): Promise<ConsumerInfo> {
-    const info = await this.info().catch((err: unknown) => {
-      if (err instanceof JetStreamApiError && err.code === JetStreamApiCodes.ConsumerNotFound) return this.#create();
+  async ensure(start: string | undefined): Promise<ConsumerInfo> {
+    let info = await this.info().catch((err: unknown) => {
+      if (hasCode(err, ConsumerNotFound)) return this.#create(start);
       throw err;
     });
-    const fault = faultOf(info.config);
+    if (pendingFilterOf(info.config).length > 0) info = await this.#completeFilter(info.config);
+    const fault = faultOf(info.config, this.#config);
     if (fault)
       throw new SetupError(`${this.#title} ${fault}; see ${MANUAL}reference/clients.md#the-jetstream-consumer`);
     this.#warn(warningsOf(info.config, this.#config));
@@ -56,43 +54,41 @@ export class Consumer {
   }
 
   info(): Promise<ConsumerInfo> {
-    return this.#request(`CONSUMER.INFO.${this.#path}`);
+    return this.#broker.request(`CONSUMER.INFO.${this.#path}`);
   }
 
   streamInfo(): Promise<StreamInfo> {
-    return this.#request(`STREAM.INFO.${this.#config.stream}`);
+    return this.#broker.request(`STREAM.INFO.${this.#config.stream}`);
   }
 
-  /** Waits about a second for a message. */
-  async fetch(info: ConsumerInfo): Promise<JsMsg | undefined> {
-    const source = this.#js.consumers.getConsumerFromInfo(info);
-    const batch = await source.fetch({ max_messages: 1, expires: FETCH_WAIT });
-    const timer = setTimeout(() => batch.stop(), 2 * FETCH_WAIT); // without a server, the client would wait for ever
+  async hasAcks(): Promise<boolean> {
     try {
-      for await (const delivery of batch) return delivery;
-      return undefined;
-    } finally {
-      clearTimeout(timer);
+      const info = await this.info();
+      return info.ack_floor.consumer_seq > 0;
+    } catch (err) {
+      if (hasCode(err, ConsumerNotFound, StreamNotFound)) return false;
+      throw err;
     }
   }
 
-  async #create(): Promise<ConsumerInfo> {
+  async #create(start: string | undefined): Promise<ConsumerInfo> {
     const stream = await this.streamInfo();
     checkSubjects(stream.config, this.#config);
-    const request = { stream_name: this.#config.stream, action: "create", config: settingsFor(this.#config) };
-    const info = await this.#request<ConsumerInfo>(`CONSUMER.CREATE.${this.#path}`, JSON.stringify(request));
+    const info = await this.#put("create", settingsFor(this.#config, start));
     this.#config.log.info(`created ${this.#title}`);
     return info;
   }
 
-  async #request<T>(api: string, body = ""): Promise<T> {
-    const reply = await this.#nc.request(`$JS.API.${api}`, body, { timeout: 5000 }).catch((cause: unknown) => {
-      throw new Error(`NATS does not answer ${api}`, { cause });
-    });
-    const answer = reply.json<T & { error?: ApiError }>();
-    if (answer.error)
-      throw new JetStreamApiError({ ...answer.error, description: `${api}: ${answer.error.description}` });
-    return answer;
+  async #completeFilter(settings: ConsumerConfig): Promise<ConsumerInfo> {
+    const metadata = { ...settings.metadata };
+    delete metadata[PENDING_FILTER];
+    await this.#put("update", { ...settings, filter_subjects: pendingFilterOf(settings), metadata });
+    return this.info(); // a server that has restarted answers an update with the former settings
+  }
+
+  #put(action: "create" | "update", settings: Partial<ConsumerConfig>): Promise<ConsumerInfo> {
+    const request = { stream_name: this.#config.stream, action, config: settings };
+    return this.#broker.request(`CONSUMER.CREATE.${this.#path}`, request);
   }
 
   #warn(warnings: string[]): void {
@@ -103,7 +99,11 @@ export class Consumer {
   }
 }
 
-function settingsFor(config: Config): Partial<ConsumerConfig> {
+function hasCode(err: unknown, ...codes: number[]): boolean {
+  return err instanceof JetStreamApiError && codes.includes(err.code);
+}
+
+function settingsFor(config: Config, start: string | undefined): Partial<ConsumerConfig> {
   const settings: Partial<ConsumerConfig> = {
     name: config.name,
     durable_name: config.name,
@@ -114,13 +114,20 @@ function settingsFor(config: Config): Partial<ConsumerConfig> {
     max_deliver: -1,
   };
   const subjects = Object.keys(config.handlers).sort();
-  // With several subjects and a start time, NATS could skip later messages, too.
-  if (subjects.length > 1) return { ...settings, filter_subjects: subjects };
-  if (config.startTime) {
+  if (start) {
     settings.deliver_policy = "by_start_time";
-    settings.opt_start_time = config.startTime.toISOString();
+    settings.opt_start_time = start;
   }
-  return { ...settings, filter_subject: subjects[0] };
+  if (subjects.length === 1) return { ...settings, filter_subject: subjects[0] };
+  // With a start and several subjects, NATS can begin too late. So the filter follows in a second step, which any
+  // replica can take.
+  if (start) return { ...settings, metadata: { [PENDING_FILTER]: subjects.join(" ") } };
+  return { ...settings, filter_subjects: subjects };
+}
+
+function pendingFilterOf(settings: ConsumerConfig): string[] {
+  if (settings.filter_subjects || settings.filter_subject) return [];
+  return settings.metadata?.[PENDING_FILTER]?.split(" ") ?? [];
 }
 
 /** NATS accepts a filter that can match nothing, such as a topic without its prefix. */
@@ -135,7 +142,7 @@ function checkSubjects(stream: StreamConfig, config: Config): void {
   }
 }
 
-function faultOf(settings: ConsumerConfig): string | undefined {
+function faultOf(settings: ConsumerConfig, config: Config): string | undefined {
   const { max_deliver = 0, max_expires = Infinity } = settings;
   if (settings.deliver_subject || !settings.durable_name) return "is no durable pull consumer";
   if (settings.priority_groups?.length) return "is pinned or has priority_groups, as one of a service in Go does";
@@ -145,6 +152,9 @@ function faultOf(settings: ConsumerConfig): string | undefined {
   if (settings.headers_only) return "has headers_only, so its events lack their payloads";
   if (settings.inactive_threshold) return "has an inactive_threshold, so JetStream can forget its progress";
   if (max_expires < nanos(FETCH_WAIT)) return "has a max_expires below a second, so JetStream refuses each fetch";
+  if (config.concurrency > 1 && settings.max_ack_pending !== 1) {
+    return "has a max_ack_pending other than 1, so with concurrency its events would be queued out of order";
+  }
   return undefined;
 }
 
@@ -157,7 +167,7 @@ function warningsOf(settings: ConsumerConfig, config: Config): string[] {
     const command = ["nats", "consumer", "edit", config.stream, config.name, ...flags].map(shellWord).join(" ");
     warnings.push(
       `skips the events of ${lacking.join(", ")}, which its filter lacks; ` +
-        `follow ${MANUAL}any-language.md#add-a-subject with this command: ${command}`,
+        `follow ${MANUAL}changing-subjects.md#python-and-typescript with this command: ${command}`,
     );
   }
   if (settings.max_ack_pending !== 1) warnings.push("keeps no order, because its max_ack_pending is not 1");

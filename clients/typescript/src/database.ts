@@ -1,37 +1,58 @@
-// The service's one connection to PostgreSQL, and its transactions.
+// A loop's connection to PostgreSQL, its transactions, and the deadline of the package's own statements.
 
+import { randomBytes } from "node:crypto";
 import pg from "pg";
-import type { Config } from "./config.js";
 import { AttemptError, describe } from "./errors.js";
+import { hangUp, type Login } from "./login.js";
+import { within } from "./tasks.js";
 
-/** By which PostgreSQL's timeouts exceed the handler's. */
+/** pg can tell a silent server from a slow statement only by time. */
+const DEADLINE = 12_000;
+/** By which PostgreSQL's timeouts exceed those of the client. */
 const GRACE = 5000;
-/** For the package's own statements. pg can tell a vanished host from a slow statement only by time. */
-const PATIENCE = 12_000;
 
-// The timeouts release the claim of a frozen replica, and the commit must be on disk before the ack.
+// The commit must be on disk before the ack.
+const DURABLE = `SELECT set_config('synchronous_commit', 'local', true)
+  WHERE current_setting('synchronous_commit') = 'off'`;
 // A cursor WITH HOLD is evaluated at the commit, so this one makes each commit fail until it is closed.
 // Closing it fails in any other transaction, and in a failed one.
-const begin = (limit: number): string => `BEGIN;
-  SET LOCAL idle_in_transaction_session_timeout = ${limit}; SET LOCAL statement_timeout = ${limit};
-  SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off';
-  DECLARE inbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit its transaction')`;
-const COMMIT = "CLOSE inbox_guard; COMMIT";
+const GUARD = `DECLARE inbox_guard CURSOR WITH HOLD
+  FOR SELECT current_setting('a handler must not commit its transaction')`;
+// At the role's own level, the loops could fail each other's statements.
+const READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
+/** The SQLSTATEs of an invalid value and of an unknown name. */
+const REFUSED_SETTING = ["22023", "42704"];
 
-/** Connects when it is needed. One task owns it. */
+/** Another loop has the lock that a transaction has asked for. */
+export class TakenError extends Error {}
+
+/** Connects when it is needed. One loop owns it. */
 export class Database {
-  readonly #urls: string[];
-  readonly #begin: string;
+  readonly #login: Login;
+  readonly #timeout: number;
+  // A commit that waits for a synchronous standby outlives a hang-up. It holds this lock, and the next connection
+  // waits for the lock, so a loop leaves at most one session behind.
+  readonly #lockCommits = `SELECT pg_advisory_xact_lock(${randomBytes(8).readBigInt64BE()})`;
   #client: pg.Client | undefined;
+  #canWatchClient = false;
+  #hasEnded = false;
 
-  constructor(config: Config) {
-    this.#urls = config.databaseUrl.trim().split(/\s+/).flatMap(urlForEachHost);
-    this.#begin = begin(Math.ceil(config.timeout + GRACE));
+  constructor(login: Login, timeout: number) {
+    this.#login = login;
+    this.#timeout = timeout;
   }
 
   async connect(): Promise<pg.Client> {
-    this.#client ??= await connectToPrimary(this.#urls);
-    return this.#client;
+    if (this.#client) return this.#client;
+    const client = await this.#login.connect();
+    if (this.#hasEnded) {
+      hangUp(client);
+      throw new Error("serve has stopped");
+    }
+    this.#client = client;
+    this.#canWatchClient = await canWatchClient(client);
+    await this.query(this.#lockCommits);
+    return client;
   }
 
   close(): void {
@@ -39,78 +60,136 @@ export class Database {
     this.#client = undefined;
   }
 
-  async query<Row extends pg.QueryResultRow>(text: string, ...values: unknown[]): Promise<pg.QueryResult<Row>> {
-    return ask(await this.connect(), text, values);
+  /** Closes for good, because a stop can abandon a start that is still logging in. */
+  end(): void {
+    this.#hasEnded = true;
+    this.close();
   }
 
-  /** Commits to disk, or throws. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError. */
-  async transaction<T>(work: (client: pg.Client) => Promise<T>): Promise<T> {
+  /** A handler's transaction. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError. */
+  async transaction(work: (client: pg.Client) => Promise<void>, lock?: bigint): Promise<void> {
     const client = await this.connect();
+    const begin = `BEGIN; ${this.#limits(this.#timeout)}; ${DURABLE}; ${GUARD}`;
+    if (lock === undefined) {
+      await send(client, begin);
+    } else {
+      const { rowCount } = await send(client, `${begin}; SELECT WHERE pg_try_advisory_xact_lock(${lock})`);
+      if (rowCount === 0) {
+        await send(client, "ROLLBACK");
+        throw new TakenError();
+      }
+    }
     try {
-      await ask(client, this.#begin);
-      const result = await work(client);
-      await commit(client);
-      return result;
+      await work(client);
+      await this.#commitEffect(client);
     } catch (err) {
       this.close(); // unlike a ROLLBACK, this waits for no statement that the handler has left running
       throw err;
     }
+  }
+
+  /** A transaction without a handler, which also commits to disk. */
+  async bookkeeping<T>(work: () => Promise<T>, { commit = true } = {}): Promise<T> {
+    const client = await this.connect();
+    try {
+      await send(client, `BEGIN; ${READ_COMMITTED}; ${this.#limits(DEADLINE)}; ${DURABLE}`);
+      const result = await work();
+      await send(client, commit ? this.#commit() : "ROLLBACK");
+      return result;
+    } catch (err) {
+      this.close();
+      throw err;
+    }
+  }
+
+  /**
+   * Runs a statement in the open transaction, or else in one of its own.
+   *
+   * That takes one round trip, because the values are then quoted into the text. The server can log that text, so a
+   * payload belongs in an open transaction.
+   */
+  async query<Row extends pg.QueryResultRow>(text: string, ...values: unknown[]): Promise<pg.QueryResult<Row>> {
+    const client = await this.connect();
+    if (client.getTransactionStatus() !== "I") return send(client, text, values);
+    const statement = text.replace(/\$(\d+)/g, (_, n) => literalOf(values[n - 1]));
+    return send(client, `${READ_COMMITTED}; ${this.#limits(DEADLINE)}; ${statement}`);
+  }
+
+  /** Returns the first row, if there is one. */
+  async row<Row extends pg.QueryResultRow>(text: string, ...values: unknown[]): Promise<Row | undefined> {
+    const { rows } = await this.query<Row>(text, ...values);
+    return rows[0];
+  }
+
+  async queryWithoutDeadline(text: string): Promise<void> {
+    const client = await this.connect();
+    await client.query(`SET LOCAL statement_timeout TO DEFAULT; ${text}`);
+  }
+
+  async #commitEffect(client: pg.Client): Promise<void> {
+    try {
+      await send(client, `CLOSE inbox_guard; ${this.#commit()}`);
+    } catch (cause) {
+      const refused = cause instanceof pg.DatabaseError && (await isAlive(client));
+      throw refused ? new AttemptError(`the commit has failed: ${describe(cause)}`, { cause }) : cause;
+    }
+  }
+
+  /** A slow deferred trigger runs on after a hang-up, and the next attempt then finds a duplicate. */
+  #commit(): string {
+    return `${this.#lockCommits}; ${this.#watchClient(0)} COMMIT`;
+  }
+
+  /** The timeouts release the locks of a frozen replica. */
+  #limits(milliseconds: number): string {
+    const limit = Math.ceil(milliseconds + GRACE);
+    return `${this.#watchClient(1000)}
+      SET LOCAL idle_in_transaction_session_timeout = ${limit}; SET LOCAL statement_timeout = ${limit}`;
+  }
+
+  /** Without this, a session that waits for a lock does not notice a hang-up. */
+  #watchClient(milliseconds: number): string {
+    return this.#canWatchClient ? `SET LOCAL client_connection_check_interval = ${milliseconds};` : "";
   }
 }
 
 /** Tests the connection, because an error's SQLSTATE does not always show that it is broken. */
 export async function isAlive(client: pg.Client): Promise<boolean> {
   try {
-    await ask(client, ""); // a failed transaction accepts it, too
+    await send(client, ""); // a failed transaction accepts it, too
     return true;
   } catch {
     return false;
   }
 }
 
-function ask(client: pg.Client, text: string, values: unknown[] = []): Promise<pg.QueryResult> {
-  const query = { text, values, query_timeout: PATIENCE };
-  return client.query(query);
-}
-
-async function commit(client: pg.Client): Promise<void> {
+/** PostgreSQL refuses the setting on Windows, and before version 14. */
+async function canWatchClient(client: pg.Client): Promise<boolean> {
   try {
-    await ask(client, COMMIT);
-  } catch (cause) {
-    const refused = cause instanceof pg.DatabaseError && (await isAlive(client));
-    throw refused ? new AttemptError(`the commit has failed: ${describe(cause)}`, { cause }) : cause;
+    await send(client, "SELECT set_config('client_connection_check_interval', '1000', true)");
+    return true;
+  } catch (err) {
+    if (err instanceof pg.DatabaseError && REFUSED_SETTING.includes(err.code ?? "")) return false;
+    throw err;
   }
 }
 
-/** pg takes only one host in a URL. An @ in the path is the rest of a password, which the log must not show. */
-function urlForEachHost(url: string): string[] {
-  const parts = /^(postgres(?:ql)?:\/\/(?:[^/?#]*@)?)([^/?#@]*)((?:\/[^?#@]*)?(?:\?.*)?)$/.exec(url);
-  const hosts = parts?.[2].split(",") ?? [];
-  if (!parts || !hosts.every((host) => URL.canParse(`postgres://${host}`))) {
-    throw new TypeError("databaseUrl: want postgres://USER:PASSWORD@HOST/DATABASE, with a percent-encoded password");
-  }
-  return hosts.map((host) => parts[1] + host + parts[3]);
-}
-
-async function connectToPrimary(urls: string[]): Promise<pg.Client> {
-  const failures: string[] = [];
-  for (const connectionString of urls) {
-    const client = new pg.Client({ connectionString, connectionTimeoutMillis: 3000 });
-    client.on("error", () => {}); // it would end the program; the next query fails instead
-    try {
-      await client.connect();
-      const { rows } = await ask(client, "SHOW transaction_read_only");
-      if (rows[0].transaction_read_only === "off") return client;
-      failures.push(`${client.host}:${client.port} is read-only`);
-    } catch (err) {
-      failures.push(`${client.host}:${client.port}: ${describe(err)}`);
-    }
+/**
+ * Returns the result of the last statement, or hangs up at the deadline.
+ *
+ * It never cancels: that would end a commit's wait for the synchronous standby, and report a success.
+ */
+async function send(client: pg.Client, text: string, values: unknown[] = []): Promise<pg.QueryResult> {
+  const results = await within(DEADLINE, client.query(text, values), () => {
     hangUp(client);
-  }
-  throw new Error(`no host of the database accepts writes: ${failures.join("; ")}`);
+    throw new Error(
+      `PostgreSQL has not answered for ${DEADLINE / 1000} s: ` +
+        "it is away, or waits for a lock, a deferred trigger or a synchronous standby",
+    );
+  });
+  return Array.isArray(results) ? results.at(-1) : results;
 }
 
-function hangUp(client: pg.Client): void {
-  void client.end();
-  setTimeout(() => client.connection.stream.destroy(), 1000).unref(); // a vanished host does not acknowledge the end
+function literalOf(value: unknown): string {
+  return value === null ? "NULL" : pg.escapeLiteral(String(value));
 }

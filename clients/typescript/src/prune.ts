@@ -15,36 +15,43 @@ const RAISE_HORIZON = `INSERT INTO inbox_horizons AS h (consumer, pruned_before)
   ON CONFLICT (consumer) DO UPDATE SET pruned_before = greatest(h.pruned_before, excluded.pruned_before)`;
 const SIZE = "SELECT pg_relation_size('processed_events') / current_setting('block_size')::int AS blocks";
 // A team's own table can have a date, or a time in an unknown zone. Its rows stay for another day.
+// A duplicate in inbox_held outlives its message, and needs its id, also one that is qualified with its source.
 const DELETE = `DELETE FROM processed_events p WHERE ctid >= $1::tid AND ctid < $2::tid AND consumer = $3
   AND processed_at < to_timestamp($4)
     - CASE pg_typeof(processed_at) WHEN 'timestamptz'::regtype THEN interval '0' ELSE '1 day' END
-  AND NOT EXISTS (SELECT FROM inbox_held h WHERE h.consumer = p.consumer AND h.event_id = p.event_id)`;
+  AND NOT EXISTS (SELECT FROM inbox_held h WHERE h.consumer = p.consumer AND h.event_id = p.event_id)
+  AND NOT EXISTS (SELECT FROM inbox_held h
+    WHERE h.consumer = p.consumer AND h.event_id = split_part(p.event_id, ' from ', 1))`;
 
-/** One task owns it. */
+/** One loop owns it. */
 export class Pruner {
   readonly #config: Config;
+  readonly #age: number;
   readonly #db: Database;
   readonly #consumer: Consumer;
   #steps: AsyncGenerator<number> | undefined;
   #due = 0;
 
-  constructor(config: Config, db: Database, consumer: Consumer) {
+  constructor(config: Config, age: number, db: Database, consumer: Consumer) {
     this.#config = config;
+    this.#age = age;
     this.#db = db;
     this.#consumer = consumer;
   }
 
-  /** Takes the next step if it is due. A failure only postpones the prune. */
+  isDue(): boolean {
+    return performance.now() >= this.#due;
+  }
+
+  /** A failure only postpones the prune. */
   async step(): Promise<void> {
-    const { pruneOlderThan, log } = this.#config;
-    if (!pruneOlderThan || performance.now() < this.#due) return;
-    this.#steps ??= this.#prune(pruneOlderThan);
+    this.#steps ??= this.#prune(this.#age);
     try {
       const { done, value: pause } = await this.#steps.next();
       if (done) this.#steps = undefined;
       this.#due = performance.now() + (done ? DAY : pause);
     } catch (err) {
-      log.warn(`cannot prune, trying again later: ${describe(err)}`);
+      this.#config.log.warn(`cannot prune, trying again later: ${describe(err)}`);
       this.#db.close(); // a statement that has timed out may still run
       this.#steps = undefined;
       this.#due = performance.now() + RETRY_AFTER;

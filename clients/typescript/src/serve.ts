@@ -1,18 +1,16 @@
-// The service's loop, from the first connection to the stop.
+// A replica's life, from its options to its stop. loop.ts has the way of an event.
 
-import { setTimeout as sleep } from "node:timers/promises";
-import type { ConsumerInfo } from "@nats-io/jetstream";
-import type { NatsConnection } from "@nats-io/transport-node";
-import { closeBroker, connectBroker } from "./broker.js";
+import { Broker } from "./broker.js";
+import { Checks } from "./checks.js";
 import { type Config, configOf, type Service } from "./config.js";
 import { Consumer } from "./consumer.js";
 import { Database } from "./database.js";
-import { describe, SetupError } from "./errors.js";
-import { Inbox } from "./inbox.js";
-import { Pruner } from "./prune.js";
-import { prepareTables } from "./tables.js";
-
-const CHECK_EVERY = 5000;
+import { describe } from "./errors.js";
+import { Login } from "./login.js";
+import { Loop, type Replica } from "./loop.js";
+import { Outages } from "./outages.js";
+import { Backlog } from "./queues.js";
+import { runAll, runUntil } from "./tasks.js";
 
 /**
  * Gives each event of the handlers' subjects one effect, in order, through outages of both servers.
@@ -22,61 +20,43 @@ const CHECK_EVERY = 5000;
  * @throws Error if NATS has closed the connection for good, for example after a new password.
  */
 export async function serve(service: Service): Promise<void> {
-  const config = configOf(service);
-  const db = new Database(config);
-  const nc = await connectBroker(config);
-  if (!nc) return;
   try {
-    await run(config, db, nc);
-  } finally {
-    db.close();
-    await closeBroker(nc);
+    await run(configOf(service));
+  } catch (err) {
+    // A web application may await this promise only at its shutdown. The wrong option can be the log itself.
+    const log = typeof service?.log?.error === "function" ? service.log : console;
+    log.error(`the consumer ${JSON.stringify(service?.name)} has stopped: ${describe(err)}`);
+    throw err;
   }
 }
 
-async function run(config: Config, db: Database, nc: NatsConnection): Promise<void> {
-  const { signal, log } = config;
-  const consumer = new Consumer(config, nc);
-  const inbox = new Inbox(config, db);
-  const pruner = new Pruner(config, db, consumer);
-
-  /** This asks both servers, and precedes the first fetch. So nobody counts up deliveries during an outage. */
-  async function check(): Promise<ConsumerInfo> {
-    const info = await consumer.ensure(); // a fetch from a deleted consumer can look as if there were no message
-    if (info.ack_floor.consumer_seq === 0) await inbox.register();
-    while (!signal.aborted && (await inbox.retryDeadLetter())) {}
-    return info;
+async function run(config: Config): Promise<void> {
+  const login = new Login(config.databaseUrl);
+  const broker = await Broker.connect(config);
+  if (!broker) return;
+  const consumer = new Consumer(config, broker);
+  const databases = Array.from({ length: config.concurrency }, () => new Database(login, config.timeout));
+  const outages = new Outages(config, broker, databases);
+  const replica = { config, broker, consumer, checks: new Checks(config, consumer), outages, backlog: new Backlog() };
+  try {
+    await runUntil(config.signal, getReady(replica, databases[0]));
+    const loops = databases.map((db) => new Loop(replica, db, { prunes: db === databases[0] }));
+    await runAll(config.signal, loops);
+  } finally {
+    for (const db of databases) db.end();
+    await broker.close();
   }
+}
 
-  async function consume(info: ConsumerInfo): Promise<void> {
-    let checked = performance.now();
-    while (!signal.aborted) {
-      if (performance.now() - checked > CHECK_EVERY) {
-        await check();
-        checked = performance.now();
-      } else {
-        const delivery = await consumer.fetch(info);
-        if (delivery) await inbox.handle(delivery);
-      }
-      await pruner.step();
-    }
-  }
-
-  let hasTables = false;
-  while (!signal.aborted) {
+/** Waits until both servers have answered, and tells the application. */
+async function getReady({ config, checks, outages }: Replica, db: Database): Promise<void> {
+  while (!config.signal.aborted) {
     try {
-      // Only once: a table that is dropped later must not come back empty.
-      if (!hasTables) await prepareTables(db, config.name);
-      hasTables = true;
-      const info = await check();
-      log.info(`the consumer ${JSON.stringify(config.name)} is ready`);
-      await consume(info);
+      await checks.prepare(db);
+      break;
     } catch (err) {
-      if (err instanceof SetupError) throw err;
-      if (nc.isClosed()) throw new Error("NATS has closed the connection", { cause: await nc.closed() });
-      log.warn(`cannot consume, reconnecting: ${describe(err)}`);
-      db.close();
-      await sleep(1000);
+      if (!config.signal.aborted) await outages.pause(db, err);
     }
   }
+  if (!config.signal.aborted) await config.onReady?.();
 }

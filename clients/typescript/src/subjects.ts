@@ -31,3 +31,13 @@ export function overlap(one: string, other: string): boolean {
 export function uncovered(subjects: string[], patterns: string[]): string[] {
   return subjects.filter((subject) => !patterns.some((pattern) => covers(pattern, subject)));
 }
+
+/** Returns a regular expression for PostgreSQL that matches the same subjects. */
+export function asRegex(pattern: string): string {
+  const tokens = pattern.split(".").map((token) => {
+    if (token === "*") return "[^.]+";
+    if (token === ">") return ".+";
+    return token.replace(/[\\^$+?()[\]{}|]/g, "\\$&");
+  });
+  return `^${tokens.join("[.]")}$`;
+}

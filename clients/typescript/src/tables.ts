@@ -1,9 +1,10 @@
 // Creates the inbox's tables, and judges those that exist.
 
 import { randomBytes } from "node:crypto";
-import { readFile } from "node:fs/promises";
 import pg from "pg";
+import type { Config } from "./config.js";
 import type { Database } from "./database.js";
+import { DDL } from "./ddl.js";
 import { SetupError } from "./errors.js";
 
 const MISSING = `SELECT string_agg(name, ', ') AS missing
@@ -12,26 +13,40 @@ const MISSING = `SELECT string_agg(name, ', ') AS missing
 const USE_ITS_SCHEMA = `SELECT set_config('search_path', relnamespace::regnamespace::text, true) FROM pg_class
   WHERE oid = to_regclass('processed_events')`;
 const INSERT = "INSERT INTO processed_events (consumer, event_id) VALUES ($1, $2) ON CONFLICT";
+const DROPPED = "https://github.com/relay/relay/blob/main/docs/runbook.md#the-inboxs-tables-were-dropped";
 const HELP = "https://github.com/relay/relay/blob/main/docs/reference/inbox.md#a-table-of-your-own";
 const NO_SUCH_KEY = "42P10";
 
-/** After an error the caller closes the connection, so a table that is refused stays as it was. */
-export async function prepareTables(db: Database, name: string): Promise<void> {
-  await db.query("BEGIN");
-  await createMissing(db);
-  await db.query("SAVEPOINT probe");
-  const fault = await faultOfClaims(db, name);
-  if (fault) throw new SetupError(`the table processed_events ${fault}; see ${HELP}`);
-  await db.query("ROLLBACK TO probe; COMMIT");
+/** hasAcks was asked before this call, or it could be the work of a replica that has just created the tables. */
+export async function prepareTables(db: Database, { name, log }: Config, hasAcks: boolean): Promise<void> {
+  const [{ missing }] = (await db.query<{ missing: string | null }>(MISSING)).rows;
+  const isNew = missing?.includes("processed_events") ?? false;
+  const createAndJudge = async (): Promise<void> => {
+    if (missing) {
+      log.info("creating the inbox's tables");
+      await create(db, missing, isNew);
+    }
+    await db.query("SAVEPOINT probe");
+    const fault = await faultOfClaims(db, name);
+    if (fault) throw new SetupError(`the table processed_events ${fault}; see ${HELP}`);
+    await db.query("ROLLBACK TO probe");
+    if (isNew && hasAcks) {
+      log.error(
+        "the service has created processed_events although the JetStream consumer has acks, so this is another " +
+          "database, or a migration tool has dropped the inbox: " +
+          `if the effects still exist, restore the tables, and neither redeliver nor recreate the consumer; see ${DROPPED}`,
+      );
+    }
+  };
+  // A table that is refused stays as it was. After the probe, a needless commit would wait for a synchronous standby.
+  await db.bookkeeping(createAndJudge, { commit: missing !== null });
 }
 
-async function createMissing(db: Database): Promise<void> {
-  const [{ missing }] = (await db.query<{ missing: string | null }>(MISSING)).rows;
-  if (!missing) return;
+async function create(db: Database, missing: string, isNew: boolean): Promise<void> {
   try {
     await db.query(USE_ITS_SCHEMA);
-    const client = await db.connect(); // without a time limit, because an existing table may get an index
-    await client.query(await readFile(new URL("../inbox.sql", import.meta.url), "utf8"));
+    if (isNew) await db.query(DDL);
+    else await db.queryWithoutDeadline(DDL); // a large table may get an index
   } catch (err) {
     if (!isLasting(err)) throw err;
     throw new SetupError(

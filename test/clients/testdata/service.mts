@@ -1,6 +1,8 @@
 // The service of the suite. Each event says what its handler does after the effect; service.py does the same.
 
 import { EventEmitter, once } from "node:events";
+import { readFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { type Handler, PermanentError, serve } from "relay-inbox";
 
 const { env } = process;
@@ -12,6 +14,7 @@ const handle: Handler = async (tx, message) => {
   const write = (): Promise<unknown> => tx.query("INSERT INTO effects (id, seen) VALUES ($1, $2)", [message.id, seen]);
   const writeLater = (): Promise<unknown> => once(tasks, "wake").then(write);
 
+  if (env.WORK_MS) await sleep(Number(env.WORK_MS));
   await write();
   switch (env.CURED ? "" : message.json()) {
     case "fails":
@@ -67,11 +70,27 @@ const handle: Handler = async (tx, message) => {
   }
 };
 
+function readUrl(): string | Promise<string> {
+  const url = readFileSync(env.URL_FILE ?? "", "utf8");
+  return url === "hangs" ? new Promise(() => {}) : url;
+}
+
+function onReady(): void {
+  if (env.ON_READY === "fails") throw new Error("no probe");
+  console.log("told the probe");
+}
+
 const number = (text: string | undefined, unit = 1): number | undefined => (text ? Number(text) * unit : undefined);
+// They have no type, and only a variable sets them, so that this program also runs on an earlier release.
+const further: Record<string, unknown> = { concurrency: number(env.CONCURRENCY) };
+if (env.URL_FILE) further.databaseUrl = env.ASYNC ? () => sleep(0).then(readUrl) : readUrl;
+if (env.ON_READY) further.onReady = env.ASYNC ? () => sleep(0).then(onReady) : onReady;
+
 const stop = new AbortController();
 process.once("SIGTERM", () => stop.abort());
 await serve({
   name: env.CONSUMER ?? "",
+  stream: env.STREAM,
   databaseUrl: env.DATABASE_URL ?? "",
   natsUrl: env.NATS_URL ?? "",
   handlers: Object.fromEntries((env.SUBJECTS?.match(/\S+/g) ?? []).map((subject) => [subject, handle])),
@@ -80,4 +99,5 @@ await serve({
   startTime: env.START ? new Date(Number(env.START) * 1000) : undefined,
   pruneOlderThan: number(env.PRUNE_HOURS, 3_600_000),
   signal: stop.signal,
+  ...further,
 });

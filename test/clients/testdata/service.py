@@ -5,7 +5,9 @@ import contextlib
 import json
 import logging
 import os
+import pathlib
 import signal
+import threading
 import time
 from datetime import datetime, timedelta
 from typing import Any
@@ -26,6 +28,8 @@ async def handle(tx: psycopg.AsyncConnection[Any], message: Message) -> None:
         await next_event.wait()
         await tx.execute(INSERT, values)
 
+    if "WORK_MS" in os.environ:
+        await asyncio.sleep(int(os.environ["WORK_MS"]) / 1000)
     await tx.execute(INSERT, values)
     match "" if os.environ.get("CURED") else message.json():
         case "fails":
@@ -82,6 +86,40 @@ async def handle(tx: psycopg.AsyncConnection[Any], message: Message) -> None:
             os.kill(os.getpid(), signal.SIGKILL)
 
 
+def read_url() -> str:
+    url = pathlib.Path(os.environ["URL_FILE"]).read_text()
+    if url == "hangs":
+        threading.Event().wait()
+    return url
+
+
+async def read_url_async() -> str:
+    return read_url()
+
+
+def on_ready() -> None:
+    if os.environ.get("ON_READY") == "fails":
+        raise OSError("no probe")
+    print("told the probe", flush=True)
+
+
+async def on_ready_async() -> None:
+    await asyncio.sleep(0)
+    on_ready()
+
+
+def further_arguments() -> dict[str, Any]:
+    """Only those that a variable asks for, so that this program also runs on an earlier release."""
+    env = os.environ
+    arguments = {name.lower(): json.loads(env[name]) for name in ("ATTEMPTS", "TIMEOUT", "CONCURRENCY") if name in env}
+    arguments["database_url"] = env["DATABASE_URL"]
+    if "URL_FILE" in env:
+        arguments["database_url"] = read_url_async if "ASYNC" in env else read_url
+    if "ON_READY" in env:
+        arguments["on_ready"] = on_ready_async if "ASYNC" in env else on_ready
+    return arguments
+
+
 async def main() -> None:
     logging.basicConfig(level=logging.INFO)
     stop = asyncio.Event()
@@ -89,13 +127,13 @@ async def main() -> None:
     env = os.environ
     await serve(
         name=env["CONSUMER"],
-        database_url=env["DATABASE_URL"],
+        stream=env.get("STREAM", "OUTBOX"),
         nats_url=env["NATS_URL"],
         handlers=dict.fromkeys(env["SUBJECTS"].split(), handle),
         start_time=datetime.fromtimestamp(int(env["START"])).astimezone() if "START" in env else None,
         prune_older_than=timedelta(hours=int(env["PRUNE_HOURS"])) if "PRUNE_HOURS" in env else None,
         stop=stop,
-        **{name.lower(): json.loads(env[name]) for name in ("ATTEMPTS", "TIMEOUT") if name in env},
+        **further_arguments(),
     )
 
 

@@ -1,54 +1,51 @@
 """The service's JetStream consumer.
 
 It sends JetStream's requests itself. The client's own methods would update a consumer that another replica has just
-created, hide its priority groups, and take an event with a header Status for a status message.
+created, and hide its priority groups.
 """
 
-import json
 import logging
 import shlex
 import time
 from typing import Any
 
-import nats.errors
-from nats.aio.client import Client
-from nats.aio.msg import Msg
-from nats.aio.subscription import Subscription
 from nats.js.errors import APIError
 
+from ._broker import SECOND, Broker
 from ._config import Config
 from ._errors import SetupError
 from ._subjects import overlap, uncovered
 
 log = logging.getLogger("relay_inbox")
 
-SECOND = 1_000_000_000  # in JetStream's JSON
-_NOT_FOUND = 10014
-_PULL = json.dumps({"batch": 1, "expires": SECOND}).encode()
+_NO_CONSUMER = 10014
+_NO_STREAM = 10059
+_PENDING_FILTER = "relay.filter_pending"  # in the metadata, as in Go
 _WARN_EVERY_SECONDS = 300
 _MANUAL = "https://github.com/relay/relay/blob/main/docs/"
 
 
 class Consumer:
-    """One task owns it."""
+    """The loops share it."""
 
-    def __init__(self, config: Config, nc: Client, deliveries: Subscription) -> None:
+    def __init__(self, config: Config, broker: Broker) -> None:
         self._config = config
-        self._nc = nc
-        self._deliveries = deliveries
+        self._broker = broker
         self._path = f"{config.stream}.{config.name}"
         self._warned: list[str] = []
         self._next_warning = 0.0
 
-    async def ensure(self) -> Any:
+    async def ensure(self, start: str | None) -> Any:
         """Create the consumer if it is missing, judge it, and return its info. One that exists keeps its settings."""
         try:
             info = await self.info()
         except APIError as err:
-            if err.err_code != _NOT_FOUND:
+            if err.err_code != _NO_CONSUMER:
                 raise
-            info = await self._create()
-        if fault := _fault_of(info["config"]):
+            info = await self._create(start)
+        if _pending_filter_of(info["config"]):
+            info = await self._complete_filter(info["config"])
+        if fault := _fault_of(info["config"], self._config):
             raise SetupError(
                 f"the JetStream consumer {self._config.name!r} {fault}; "
                 f"see {_MANUAL}reference/clients.md#the-jetstream-consumer"
@@ -57,42 +54,35 @@ class Consumer:
         return info
 
     async def info(self) -> Any:
-        return await self._request(f"CONSUMER.INFO.{self._path}")
+        return await self._broker.request(f"CONSUMER.INFO.{self._path}")
 
     async def stream_info(self) -> Any:
-        return await self._request(f"STREAM.INFO.{self._config.stream}")
+        return await self._broker.request(f"STREAM.INFO.{self._config.stream}")
 
-    async def fetch(self) -> Msg | None:
-        """Wait about a second for a message."""
-        if not self._deliveries.pending_msgs:  # otherwise an earlier request has been answered late
-            await self._nc.publish(f"$JS.API.CONSUMER.MSG.NEXT.{self._path}", _PULL, self._deliveries.subject)
+    async def has_acks(self) -> bool:
         try:
-            answer = await self._deliveries.next_msg(timeout=2)
-        except nats.errors.TimeoutError:
-            return None
-        if answer.reply:
-            return answer
-        if (answer.headers or {}).get("Status") == "408":  # the request has expired
-            return None
-        raise nats.errors.Error(f"JetStream has refused a fetch: {answer.headers}")
+            info = await self.info()
+        except APIError as err:
+            if err.err_code not in (_NO_CONSUMER, _NO_STREAM):
+                raise
+            return False
+        return bool(info["ack_floor"]["consumer_seq"])
 
-    async def _create(self) -> Any:
+    async def _create(self, start: str | None) -> Any:
         stream = await self.stream_info()
         _check_subjects(stream["config"], self._config)
-        request = {"stream_name": self._config.stream, "action": "create", "config": _settings_for(self._config)}
-        info = await self._request(f"CONSUMER.CREATE.{self._path}", json.dumps(request).encode())
+        info = await self._put("create", _settings_for(self._config, start))
         log.info("created the JetStream consumer %r", self._config.name)
         return info
 
-    async def _request(self, api: str, body: bytes = b"") -> Any:
-        try:
-            reply = await self._nc.request(f"$JS.API.{api}", body, timeout=5)
-        except nats.errors.TimeoutError as err:
-            raise nats.errors.Error(f"NATS does not answer {api}: it is away, or refuses this stream and name") from err
-        answer = json.loads(reply.data)
-        if error := answer.get("error"):
-            raise APIError(error.get("code"), f"{api}: {error.get('description')}", error.get("err_code"))
-        return answer
+    async def _complete_filter(self, settings: Any) -> Any:
+        metadata = {key: value for key, value in settings["metadata"].items() if key != _PENDING_FILTER}
+        await self._put("update", settings | {"filter_subjects": _pending_filter_of(settings), "metadata": metadata})
+        return await self.info()  # a server that has restarted answers an update with the former settings
+
+    async def _put(self, action: str, settings: object) -> Any:
+        request = {"stream_name": self._config.stream, "action": action, "config": settings}
+        return await self._broker.request(f"CONSUMER.CREATE.{self._path}", request)
 
     def _warn(self, warnings: list[str]) -> None:
         if warnings == self._warned and time.monotonic() < self._next_warning:
@@ -103,7 +93,7 @@ class Consumer:
             log.warning("the JetStream consumer %r %s", self._config.name, warning)
 
 
-def _settings_for(config: Config) -> dict[str, object]:
+def _settings_for(config: Config, start: str | None) -> dict[str, object]:
     settings: dict[str, object] = {
         "name": config.name,
         "durable_name": config.name,
@@ -114,11 +104,21 @@ def _settings_for(config: Config) -> dict[str, object]:
         "max_deliver": -1,
     }
     subjects = sorted(config.handlers)
-    if len(subjects) > 1:  # with a start time, NATS could then skip later messages, too
-        return settings | {"filter_subjects": subjects}
-    if config.start_time:
-        settings |= {"deliver_policy": "by_start_time", "opt_start_time": config.start_time.isoformat()}
-    return settings | {"filter_subject": subjects[0]}
+    if start:
+        settings |= {"deliver_policy": "by_start_time", "opt_start_time": start}
+    if len(subjects) == 1:
+        return settings | {"filter_subject": subjects[0]}
+    if start:
+        # With a start and several subjects, NATS can begin too late. So the filter follows in a second step, which any
+        # replica can take.
+        return settings | {"metadata": {_PENDING_FILTER: " ".join(subjects)}}
+    return settings | {"filter_subjects": subjects}
+
+
+def _pending_filter_of(settings: Any) -> list[str]:
+    if settings.get("filter_subjects") or settings.get("filter_subject"):
+        return []
+    return str(settings.get("metadata", {}).get(_PENDING_FILTER, "")).split()
 
 
 def _check_subjects(stream: Any, config: Config) -> None:
@@ -132,7 +132,7 @@ def _check_subjects(stream: Any, config: Config) -> None:
             )
 
 
-def _fault_of(settings: Any) -> str | None:
+def _fault_of(settings: Any, config: Config) -> str | None:
     if settings.get("deliver_subject") or not settings.get("durable_name"):
         return "is no durable pull consumer"
     if settings.get("priority_groups"):
@@ -147,6 +147,8 @@ def _fault_of(settings: Any) -> str | None:
         return "has an inactive_threshold, so JetStream can forget its progress"
     if 0 < settings.get("max_expires", 0) < SECOND:
         return "has a max_expires below a second, so JetStream refuses each fetch"
+    if config.concurrency > 1 and settings.get("max_ack_pending") != 1:
+        return "has a max_ack_pending other than 1, so with concurrency its events would be queued out of order"
     return None
 
 
@@ -158,7 +160,7 @@ def _warnings_of(settings: Any, config: Config) -> list[str]:
         command = shlex.join(["nats", "consumer", "edit", config.stream, config.name, *flags])
         warnings.append(
             f"skips the events of {', '.join(lacking)}, which its filter lacks; "
-            f"follow {_MANUAL}any-language.md#add-a-subject with this command: {command}"
+            f"follow {_MANUAL}changing-subjects.md#python-and-typescript with this command: {command}"
         )
     if settings.get("max_ack_pending") != 1:
         warnings.append("keeps no order, because its max_ack_pending is not 1")

@@ -1,40 +1,57 @@
-"""The service's one connection to PostgreSQL, and its transactions."""
+"""A loop's connection to PostgreSQL, its transactions, and the deadline of the package's own statements."""
 
+import asyncio
 import math
+import secrets
+import socket
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import psycopg
+from psycopg.errors import InvalidParameterValue, UndefinedObject
+from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
-from ._attempt import Connection, Cursor
+from ._attempt import Connection
 from ._errors import AttemptError, describe
+from ._login import Login
 
-_GRACE_SECONDS = 5  # by which PostgreSQL's timeouts exceed the handler's
+_Cursor = psycopg.AsyncCursor[tuple[Any, ...]]
 
-# The timeouts release the claim of a frozen replica, and the commit must be on disk before the ack.
+_DEADLINE_SECONDS = 12  # a proxy or a pooler keeps TCP alive in front of a silent server
+_GRACE_SECONDS = 5  # by which PostgreSQL's timeouts exceed those of the client
+
+# The commit must be on disk before the ack.
+_DURABLE = "SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off'"
 # A cursor WITH HOLD is evaluated at the commit, so this one makes each commit fail until it is closed.
 # Closing it fails in any other transaction, and in a failed one.
-_PREPARE = """SET LOCAL idle_in_transaction_session_timeout = {limit}; SET LOCAL statement_timeout = {limit};
-    SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off';
-    DECLARE inbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit its transaction')"""
+_GUARD = "DECLARE inbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit its transaction')"
+# At the role's own level, the loops could fail each other's statements.
+_READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
+
+
+class TakenError(Exception):
+    """Another loop has the lock that a transaction has asked for."""
 
 
 class Database:
-    """Connects when it is needed. One task owns it."""
+    """Connects when it is needed. One loop owns it."""
 
-    def __init__(self, parameters: dict[str, Any], timeout: float) -> None:
-        self._parameters = parameters
-        self._prepare = _PREPARE.format(limit=math.ceil((timeout + _GRACE_SECONDS) * 1000))
+    def __init__(self, login: Login, timeout: float) -> None:
+        self._login = login
+        self._timeout = timeout
         self._connection: Connection | None = None
+        self._can_watch_client = False
+        # A commit that waits for a synchronous standby outlives a hang-up. It holds this lock, and the next connection
+        # waits for the lock, so a loop leaves at most one session behind.
+        self._lock_commits = f"SELECT pg_advisory_xact_lock({secrets.randbits(63)})"
 
     async def connect(self) -> Connection:
         if self._connection is None:
-            # A pooler can run each transaction in another session, which lacks the prepared statements.
-            self._connection = await Connection.connect(
-                autocommit=True, prepare_threshold=None, cursor_factory=Cursor, **self._parameters
-            )
+            self._connection = await self._login.connect()
+            self._can_watch_client = await _can_watch_client(self._connection)
+            await self.execute(self._lock_commits)
         return self._connection
 
     async def close(self) -> None:
@@ -42,30 +59,116 @@ class Database:
             await self._connection.close()
             self._connection = None
 
-    async def execute(self, sql: str, *values: object) -> psycopg.AsyncCursor[tuple[Any, ...]]:
-        # A handler may have changed the connection's factories.
-        cursor = psycopg.AsyncCursor(await self.connect(), row_factory=tuple_row)
-        return await cursor.execute(sql, values or None)
+    @asynccontextmanager
+    async def transaction(self, lock: int | None = None) -> AsyncIterator[Connection]:
+        """A handler's transaction. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError."""
+        connection = await self.connect()
+        begin = f"BEGIN; {self._limits(self._timeout)}; {_DURABLE}; {_GUARD}"
+        if lock is None:
+            await _send(connection, begin)
+        else:
+            cursor = await _send(connection, f"{begin}; SELECT pg_try_advisory_xact_lock({lock})")
+            if await cursor.fetchone() == (False,):
+                await _send(connection, "ROLLBACK")
+                raise TakenError
+        try:
+            yield connection
+            await self._commit_effect(connection)
+        except BaseException:
+            await self.close()  # unlike a ROLLBACK, this waits for no statement that the handler has left running
+            raise
+
+    @asynccontextmanager
+    async def bookkeeping(self, *, commit: bool = True) -> AsyncIterator[None]:
+        """A transaction without a handler, which also commits to disk."""
+        connection = await self.connect()
+        try:
+            await _send(connection, f"BEGIN; {_READ_COMMITTED}; {self._limits(_DEADLINE_SECONDS)}; {_DURABLE}")
+            yield
+            await _send(connection, self._commit() if commit else "ROLLBACK")
+        except BaseException:
+            await self.close()
+            raise
+
+    async def execute(self, sql: str, *values: object) -> _Cursor:
+        """Run a statement in the open transaction, or else in one of its own.
+
+        That takes one round trip, because psycopg then quotes the values into the text. The server can log that text,
+        so a payload belongs in an open transaction.
+        """
+        connection = await self.connect()
+        if connection.pgconn.transaction_status != TransactionStatus.IDLE:
+            return await _send(connection, sql, values)
+        statement = psycopg.AsyncClientCursor(connection).mogrify(sql, values or None)
+        return await _send(connection, f"{_READ_COMMITTED}; {self._limits(_DEADLINE_SECONDS)}; {statement}")
 
     async def row(self, sql: str, *values: object) -> tuple[Any, ...]:
         """Return the first row, or an empty tuple."""
         cursor = await self.execute(sql, *values)
         return await cursor.fetchone() or ()
 
-    @asynccontextmanager
-    async def transaction(self) -> AsyncIterator[Connection]:
-        """Commit to disk, or raise. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError."""
+    async def execute_without_deadline(self, sql: str) -> None:
         connection = await self.connect()
-        committing = False
+        await connection.execute(f"SET LOCAL statement_timeout TO DEFAULT; {sql}")
+
+    async def _commit_effect(self, connection: Connection) -> None:
         try:
-            async with connection.transaction():  # it also forbids the handler's commit() and rollback()
-                await self.execute(self._prepare)
-                yield connection
-                committing = True
-                await self.execute("CLOSE inbox_guard")
-        except Exception as err:
-            refused = committing and not connection.broken
-            await self.close()
-            if refused:
-                raise AttemptError(f"the commit has failed: {describe(err)}") from err
+            await _send(connection, f"CLOSE inbox_guard; {self._commit()}")
+        except psycopg.Error as err:
+            if connection.broken:
+                raise
+            raise AttemptError(f"the commit has failed: {describe(err)}") from err
+
+    def _commit(self) -> str:
+        """A slow deferred trigger runs on after a hang-up, and the next attempt then finds a duplicate."""
+        return f"{self._lock_commits}; {self._watch_client(0)} COMMIT"
+
+    def _limits(self, seconds: float) -> str:
+        """The timeouts release the locks of a frozen replica."""
+        limit = math.ceil((seconds + _GRACE_SECONDS) * 1000)
+        return (
+            f"{self._watch_client(1000)} "
+            f"SET LOCAL idle_in_transaction_session_timeout = {limit}; SET LOCAL statement_timeout = {limit}"
+        )
+
+    def _watch_client(self, milliseconds: int) -> str:
+        """Without this, a session that waits for a lock does not notice a hang-up."""
+        return f"SET LOCAL client_connection_check_interval = {milliseconds};" if self._can_watch_client else ""
+
+
+async def _can_watch_client(connection: Connection) -> bool:
+    try:
+        await _send(connection, "SELECT set_config('client_connection_check_interval', '1000', true)")
+    except (InvalidParameterValue, UndefinedObject):  # on Windows, and before PostgreSQL 14
+        return False
+    return True
+
+
+async def _send(connection: Connection, sql: str, values: tuple[object, ...] = ()) -> _Cursor:
+    """Return the result of the last statement, or hang up at the deadline.
+
+    It never cancels: that would end a commit's wait for the synchronous standby, and report a success.
+    """
+    is_late = False
+
+    def hang_up() -> None:
+        nonlocal is_late
+        is_late = True
+        with suppress(OSError, psycopg.Error), socket.socket(fileno=socket.dup(connection.fileno())) as copy:
+            copy.shutdown(socket.SHUT_RDWR)
+
+    cursor = psycopg.AsyncCursor(connection, row_factory=tuple_row)  # a handler may have changed the factories
+    deadline = asyncio.get_running_loop().call_later(_DEADLINE_SECONDS, hang_up)
+    try:
+        await cursor.execute(sql, values or None)
+    except psycopg.Error:
+        if not is_late:
             raise
+    finally:
+        deadline.cancel()
+    if is_late:
+        raise TimeoutError(
+            f"PostgreSQL has not answered for {_DEADLINE_SECONDS} s: "
+            "it is away, or waits for a lock, a deferred trigger or a synchronous standby"
+        )
+    return await cursor.set_result(-1)

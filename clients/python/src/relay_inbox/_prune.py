@@ -5,7 +5,8 @@ import time
 from collections.abc import AsyncGenerator
 from datetime import timedelta
 
-from ._consumer import SECOND, Consumer
+from ._broker import SECOND
+from ._consumer import Consumer
 from ._database import Database
 from ._errors import OUTAGES, describe
 
@@ -20,14 +21,17 @@ _RAISE_HORIZON = """INSERT INTO inbox_horizons AS h (consumer, pruned_before) VA
     ON CONFLICT (consumer) DO UPDATE SET pruned_before = greatest(h.pruned_before, excluded.pruned_before)"""
 _SIZE = "SELECT pg_relation_size('processed_events') / current_setting('block_size')::int"
 # A team's own table can have a date, or a time in an unknown zone. Its rows stay for another day.
+# A duplicate in inbox_held outlives its message, and needs its id, also one that is qualified with its source.
 _DELETE = """DELETE FROM processed_events p WHERE ctid >= %s::tid AND ctid < %s::tid AND consumer = %s
     AND processed_at < to_timestamp(%s)
         - CASE pg_typeof(processed_at) WHEN 'timestamptz'::regtype THEN interval '0' ELSE '1 day' END
-    AND NOT EXISTS (SELECT FROM inbox_held h WHERE h.consumer = p.consumer AND h.event_id = p.event_id)"""
+    AND NOT EXISTS (SELECT FROM inbox_held h WHERE h.consumer = p.consumer AND h.event_id = p.event_id)
+    AND NOT EXISTS (SELECT FROM inbox_held h
+        WHERE h.consumer = p.consumer AND h.event_id = split_part(p.event_id, ' from ', 1))"""
 
 
 class Pruner:
-    """One task owns it."""
+    """One loop owns it."""
 
     def __init__(self, name: str, age: timedelta, db: Database, consumer: Consumer) -> None:
         self._name = name
@@ -37,10 +41,11 @@ class Pruner:
         self._steps = self._prune()
         self._due = 0.0
 
+    def is_due(self) -> bool:
+        return time.monotonic() >= self._due
+
     async def step(self) -> None:
-        """Take the next step if it is due. A failure only postpones the prune."""
-        if time.monotonic() < self._due:
-            return
+        """A failure only postpones the prune."""
         try:
             pause = await anext(self._steps)
         except StopAsyncIteration:
@@ -48,6 +53,7 @@ class Pruner:
             pause = _DAY_SECONDS
         except OUTAGES as err:
             log.warning("cannot prune, trying again later: %s", describe(err))
+            await self._db.close()  # it may be broken
             self._steps = self._prune()
             pause = _RETRY_SECONDS
         self._due = time.monotonic() + pause

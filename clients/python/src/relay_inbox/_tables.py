@@ -1,5 +1,6 @@
 """Creates the inbox's tables, and judges those that exist."""
 
+import logging
 import secrets
 from importlib.resources import files
 
@@ -8,12 +9,15 @@ import psycopg
 from ._database import Database
 from ._errors import SetupError
 
+log = logging.getLogger("relay_inbox")
+
 _MISSING = """SELECT string_agg(name, ', ') FROM unnest('{processed_events,inbox_dead,inbox_horizons}'::text[]) name
     WHERE to_regclass(name) IS NULL"""
 # In an earlier schema of the search_path, a new and empty processed_events would hide the one that has the ids.
 _USE_ITS_SCHEMA = """SELECT set_config('search_path', relnamespace::regnamespace::text, true) FROM pg_class
     WHERE oid = to_regclass('processed_events')"""
 _INSERT = "INSERT INTO processed_events (consumer, event_id) VALUES (%s, %s) ON CONFLICT "
+_DROPPED = "https://github.com/relay/relay/blob/main/docs/runbook.md#the-inboxs-tables-were-dropped"
 _HELP = "https://github.com/relay/relay/blob/main/docs/reference/inbox.md#a-table-of-your-own"
 
 # The classes of SQLSTATE that are about a table, its schema or a privilege, and so do not pass like an outage.
@@ -21,23 +25,36 @@ _LASTING = ("0A", "22", "23", "3F", "42", "55000", "P0")
 _NO_SUCH_KEY = "42P10"
 
 
-async def prepare_tables(db: Database, name: str) -> None:
-    connection = await db.connect()
-    async with connection.transaction():  # so a table that is refused stays as it was
-        await _create_missing(db)
-        async with connection.transaction(force_rollback=True):
-            fault = await _fault_of_claims(db, name)
-        if fault:
-            raise SetupError(f"the table processed_events {fault}; see {_HELP}")
-
-
-async def _create_missing(db: Database) -> None:
+async def prepare_tables(db: Database, name: str, has_acks: bool) -> None:
+    """has_acks was asked before this call, or it could be the work of a replica that has just created the tables."""
     (missing,) = await db.row(_MISSING)
-    if not missing:
-        return
+    is_new = "processed_events" in (missing or "")
+    # A table that is refused stays as it was. After the probe, a needless commit would wait for a synchronous standby.
+    async with db.bookkeeping(commit=bool(missing)):
+        if missing:
+            await _create(db, missing, is_new)
+        await db.execute("SAVEPOINT probe")
+        if fault := await _fault_of_claims(db, name):
+            raise SetupError(f"the table processed_events {fault}; see {_HELP}")
+        await db.execute("ROLLBACK TO probe")
+        if is_new and has_acks:
+            log.error(
+                "the service has created processed_events although the JetStream consumer has acks, so this is another "
+                "database, or a migration tool has dropped the inbox: "
+                "if the effects still exist, restore the tables, and neither redeliver nor recreate the consumer; see %s",
+                _DROPPED,
+            )
+
+
+async def _create(db: Database, missing: str, is_new: bool) -> None:
+    log.info("creating the inbox's tables")
+    ddl = files("relay_inbox").joinpath("inbox.sql").read_text("utf-8")
     try:
         await db.execute(_USE_ITS_SCHEMA)
-        await db.execute(files("relay_inbox").joinpath("inbox.sql").read_text("utf-8"))
+        if is_new:
+            await db.execute(ddl)
+        else:  # a large table may get an index
+            await db.execute_without_deadline(ddl)
     except psycopg.Error as err:
         if not (err.sqlstate or "").startswith(_LASTING):
             raise

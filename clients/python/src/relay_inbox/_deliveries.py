@@ -1,0 +1,79 @@
+"""Fetches messages from the JetStream consumer, one at a time.
+
+The client's own fetch would take an event with a header Status for a status message.
+"""
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+import nats.errors
+from nats.aio.msg import Msg
+from nats.aio.subscription import Subscription
+
+from ._broker import SECOND, Broker
+from ._config import Config
+from ._event import Event, storable
+
+_PULL = json.dumps({"batch": 1, "expires": SECOND}).encode()
+_LONGEST_ID = 2000  # bytes; an entry of an index has at most 2704
+
+
+class Delivery:
+    """A message for which JetStream awaits an answer."""
+
+    def __init__(self, msg: Msg) -> None:
+        self.event = _event_of(msg)
+        self.attempt = msg.metadata.num_delivered
+        self.stored_at = msg.metadata.timestamp
+        self._msg = msg
+
+    async def ack(self) -> None:
+        await self._msg.ack()
+
+    async def nak(self, seconds: float) -> None:
+        await self._msg.nak(delay=seconds)
+
+
+class Deliveries:
+    """One loop owns it, until the next outage."""
+
+    def __init__(self, config: Config, broker: Broker, answers: Subscription) -> None:
+        self._subject = f"$JS.API.CONSUMER.MSG.NEXT.{config.stream}.{config.name}"
+        self._client = broker.client
+        self._answers = answers
+
+    async def fetch(self) -> Delivery | None:
+        """Wait about a second for a message."""
+        if not self._answers.pending_msgs:  # otherwise an earlier request has been answered late
+            await self._client.publish(self._subject, _PULL, self._answers.subject)
+        try:
+            answer = await self._answers.next_msg(timeout=2)
+        except nats.errors.TimeoutError:
+            return None
+        if answer.reply:
+            return Delivery(answer)
+        if (answer.headers or {}).get("Status") == "408":  # the request has expired
+            return None
+        raise nats.errors.Error(f"JetStream has refused a fetch: {answer.headers}")
+
+
+@asynccontextmanager
+async def subscribe(config: Config, broker: Broker) -> AsyncIterator[Deliveries]:
+    answers = await broker.client.subscribe(broker.client.new_inbox())
+    try:
+        yield Deliveries(config, broker, answers)
+    finally:
+        with suppress(nats.errors.Error):  # the connection is closed
+            await answers.unsubscribe()
+
+
+def _event_of(msg: Msg) -> Event:
+    stream = msg.metadata.stream
+    sequence = msg.metadata.sequence.stream
+    headers = msg.headers or {}
+    event_id = headers.get("Nats-Msg-Id", "")
+    fits_the_key = event_id == storable(event_id) and 0 < len(event_id.encode()) <= _LONGEST_ID
+    if not fits_the_key:  # relay verify looks for this form
+        event_id = f"{stream} message {sequence}"
+    return Event(event_id, stream, sequence, msg.subject, headers, msg.data)

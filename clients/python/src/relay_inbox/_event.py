@@ -1,0 +1,74 @@
+"""An event as the inbox's tables keep it."""
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from ._message import Message
+
+# The columns that inbox_dead and inbox_held share, for `to_row` and for `from_row`.
+COLUMNS = "event_id, stream, stream_sequence, subject, headers, payload"
+SELECTED = "event_id, stream, stream_sequence, subject, headers::text, payload"
+
+_TIME = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,6})\d*)?(Z|[+-]\d\d:\d\d)")
+
+
+@dataclass(frozen=True)
+class Event:
+    id: str
+    stream: str
+    sequence: int
+    subject: str
+    headers: Mapping[str, str]
+    payload: bytes
+
+    @property
+    def aggregate_id(self) -> str:
+        return self.headers.get("Relay-Aggregate-Id", "")
+
+    @property
+    def is_repaired(self) -> bool:
+        return "Relay-Repaired" in self.headers
+
+    @property
+    def committed_at(self) -> datetime | None:
+        return parse_time(self.headers.get("Relay-Committed-At"))
+
+    @property
+    def label(self) -> str:
+        """What the log says of the event."""
+        return f"event_id={self.id!r} aggregate_id={self.aggregate_id!r}"
+
+    def to_message(self) -> Message:
+        """Return a copy, so that nothing that the handler changes reaches a dead letter."""
+        return Message(id=self.id, subject=self.subject, headers=dict(self.headers), data=self.payload)
+
+    def to_row(self) -> tuple[object, ...]:
+        headers = json.dumps({storable(name): [storable(value)] for name, value in self.headers.items()})
+        return self.id, self.stream, self.sequence, storable(self.subject), headers, self.payload
+
+    @classmethod
+    def from_row(cls, row: tuple[Any, ...]) -> "Event":
+        event_id, stream, sequence, subject, stored_headers, payload = row
+        headers = {name: values[0] for name, values in (json.loads(stored_headers) or {}).items() if values}
+        return cls(event_id, stream, sequence, subject, headers, payload)
+
+
+def storable(text: str) -> str:
+    """Replace the characters that PostgreSQL refuses."""
+    return re.sub("[\0\ud800-\udfff]", "\ufffd", text)
+
+
+def parse_time(text: str | None) -> datetime | None:
+    """Read RFC 3339. In Python 3.10, fromisoformat takes neither a Z nor every length of a fraction."""
+    match = _TIME.fullmatch(text or "")
+    if not match:
+        return None
+    seconds, fraction, zone = match.groups("")
+    try:
+        return datetime.fromisoformat(f"{seconds}.{fraction.ljust(6, '0')}{zone.replace('Z', '+00:00')}")
+    except ValueError:
+        return None

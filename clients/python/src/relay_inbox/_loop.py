@@ -1,0 +1,100 @@
+"""The way of an event, from JetStream or from its queue to its ack. A replica runs `concurrency` of these loops."""
+
+import asyncio
+from dataclasses import dataclass
+
+from ._broker import Broker
+from ._checks import Checks
+from ._config import Config
+from ._consumer import Consumer
+from ._database import Database, TakenError
+from ._deliveries import Deliveries, Delivery, subscribe
+from ._errors import OUTAGES
+from ._inbox import Inbox
+from ._outages import Outages
+from ._prune import Pruner
+from ._queues import Backlog, Queues, Row
+
+_PAUSE_SECONDS = 1  # after a failed attempt, and while the queues are full
+
+
+@dataclass(frozen=True)
+class Replica:
+    """What the loops of one call of `serve` share."""
+
+    config: Config
+    broker: Broker
+    consumer: Consumer
+    checks: Checks
+    outages: Outages
+    backlog: Backlog
+
+
+class Loop:
+    """Handles one event at a time, on its own connection to PostgreSQL. One task owns it."""
+
+    def __init__(self, replica: Replica, db: Database, prunes: bool) -> None:
+        config = replica.config
+        age = config.prune_older_than
+        self._replica = replica
+        self._stop = config.stop
+        self._checks = replica.checks
+        self._db = db
+        self._inbox = Inbox(config, db, replica.checks.access)
+        self._queues = Queues(config, db, replica.checks.access, replica.backlog)
+        self._pruner = Pruner(config.name, age, db, replica.consumer) if age and prunes else None
+
+    async def run(self) -> None:
+        while not self._stop.is_set():
+            try:
+                await self._consume()
+            except OUTAGES as err:
+                await self._replica.outages.pause(self._db, err)
+
+    async def _consume(self) -> None:
+        """Both servers answer before the first fetch, so nobody counts up deliveries during an outage."""
+        await self._checks.run(self._db, self._inbox)
+        self._replica.outages.resume(self._db)
+        self._queues.search_next()
+        async with subscribe(self._replica.config, self._replica.broker) as deliveries:
+            while not self._stop.is_set():
+                await self._step(deliveries)
+
+    async def _step(self, deliveries: Deliveries) -> None:
+        if self._checks.are_due():
+            await self._checks.run(self._db, self._inbox)
+        elif self._pruner and self._pruner.is_due():
+            await self._pruner.step()
+        elif row := await self._queues.take():
+            await self._handle_row(row)
+        elif self._replica.backlog.is_full:
+            await asyncio.sleep(_PAUSE_SECONDS)
+        elif delivery := await deliveries.fetch():
+            await self._handle_delivery(delivery)
+
+    async def _handle_delivery(self, delivery: Delivery) -> None:
+        """Answer JetStream after a transaction has ended. After an outage, the event comes again unanswered."""
+        event = delivery.event
+        if exclusion := await self._checks.start.excludes(delivery):
+            await self._inbox.skip(event, exclusion)
+            await delivery.ack()
+        elif await self._queues.must_hold(event):
+            await self._queues.store(event)
+            await delivery.ack()
+            if row := await self._queues.take():  # in this step, so that a stop does not leave it behind
+                await self._handle_row(row)
+        elif await self._inbox.settle(event, delivery.attempt):
+            await delivery.ack()
+        else:
+            await delivery.nak(_PAUSE_SECONDS)
+
+    async def _handle_row(self, row: Row) -> None:
+        try:
+            is_settled = await self._inbox.settle(row.event, row.attempt, row.lock)
+        except TakenError:
+            self._queues.search_next()
+            return
+        if is_settled:
+            await self._queues.delete(row)
+        else:
+            await self._queues.put_back(row, _PAUSE_SECONDS)

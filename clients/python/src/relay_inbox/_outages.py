@@ -1,0 +1,35 @@
+"""Logs the outages of a replica, and their ends, once for all its loops."""
+
+import asyncio
+import logging
+
+from ._broker import Broker
+from ._config import Config
+from ._database import Database
+from ._errors import describe
+
+log = logging.getLogger("relay_inbox")
+
+
+class Outages:
+    """The loops share it, and it knows each by its connection."""
+
+    def __init__(self, config: Config, broker: Broker, databases: list[Database]) -> None:
+        self._name = config.name
+        self._broker = broker
+        self._waiting = list(databases)  # the loops that do not consume, of which the first speaks for all
+
+    async def pause(self, db: Database, err: Exception) -> None:
+        """Wait a second before a loop's next try, or raise if NATS has closed the connection for good."""
+        self._broker.check_open()
+        if db not in self._waiting:
+            self._waiting.append(db)
+        if db is self._waiting[0]:
+            log.warning("cannot consume, reconnecting: %s", describe(err))
+        await db.close()
+        await asyncio.sleep(1)
+
+    def resume(self, db: Database) -> None:
+        self._waiting.remove(db)
+        if not self._waiting:
+            log.info("the consumer %r is ready", self._name)

@@ -1,0 +1,144 @@
+"""A queue in inbox_held for each aggregate, so that several loops can work and each aggregate keeps its order.
+
+JetStream has one message in flight, and gets its ack when the row has committed, so the rows have the stream's order.
+Only the first row of a queue is handed out, and it is deleted after its event's commit. A transaction's advisory lock
+marks it as taken. That only saves work: if two loops get one row, the second claim waits for the first.
+"""
+
+import asyncio
+import hashlib
+import time
+from dataclasses import dataclass
+from typing import Any
+
+from ._access import Access
+from ._config import Config
+from ._database import Database
+from ._event import COLUMNS, SELECTED, Event, storable
+
+_MOST_ROWS = 1000  # a longer backlog stays in the stream, where relay status sees it
+_KEY_LENGTH = 200  # characters; aggregates that begin alike share a queue
+
+_SERVICE = "WHERE consumer = %s AND stream = %s"
+_QUEUE = f"{_SERVICE} AND aggregate_id = %s"
+_ROW = f"{_QUEUE} AND place = %s AND event_id = %s"  # a failover can issue a place again
+_FIRST = f"FROM inbox_held {_QUEUE} ORDER BY place LIMIT 1"
+_TAKEN = f"aggregate_id, place, attempts, {SELECTED}"
+# The lock ends with the statement, which only passes over the rows that other loops have.
+_IS_FREE = "pg_try_advisory_xact_lock(%s # place)"
+
+_FIND_QUEUE = f"SELECT place {_FIRST}"
+# A second delivery writes too, so that its commit also waits for a synchronous standby.
+_STORE = f"""INSERT INTO inbox_held AS h (consumer, aggregate_id, {COLUMNS}) VALUES (%s, %s, %s, %s, %s, %s, %s::jsonb, %s)
+    ON CONFLICT (consumer, event_id, stream, stream_sequence) DO UPDATE SET attempts = h.attempts"""
+_TAKE_FIRST = f"SELECT {_TAKEN} FROM (SELECT * {_FIRST}) front WHERE {_IS_FREE}"
+# The fewest failures come first, because a failing event may depend on one of another aggregate.
+# A row that is less than a second old is left to the loop that has stored it.
+_SEARCH = f"""WITH queued AS (SELECT aggregate_id, place, attempts, due_at FROM inbox_held {_SERVICE}),
+    fronts AS (SELECT DISTINCT ON (aggregate_id) * FROM queued ORDER BY aggregate_id, place),
+    ranked AS MATERIALIZED (SELECT * FROM fronts WHERE due_at NOT BETWEEN now() - interval '1 s' AND clock_timestamp()
+        ORDER BY attempts, place)
+    SELECT * FROM (SELECT count(*) FROM queued) backlog LEFT JOIN (SELECT {_TAKEN} FROM inbox_held WHERE consumer = %s
+        AND (aggregate_id, place) = (SELECT aggregate_id, place FROM ranked WHERE {_IS_FREE} LIMIT 1)) front ON true"""
+# It need not wait for the disk: a row that comes back after a crash is a duplicate.
+_DELETE = f"SET LOCAL synchronous_commit = off; DELETE FROM inbox_held {_ROW}; {_FIND_QUEUE}"
+# due_at stays the time of arrival, so that InboxHeldEvents sees an event that keeps failing.
+_COUNT_FAILURE = f"UPDATE inbox_held SET attempts = attempts + 1 {_ROW}"
+
+
+@dataclass
+class Backlog:
+    """What the latest search of any loop has found. The loops share it."""
+
+    is_full: bool = False
+    next_search: float = 0
+
+
+@dataclass(frozen=True)
+class Row:
+    """The first row of a queue."""
+
+    queue: str
+    place: int
+    attempt: int
+    lock: int
+    event: Event
+
+
+class Queues:
+    """One loop owns it."""
+
+    def __init__(self, config: Config, db: Database, access: Access, backlog: Backlog) -> None:
+        self._name = config.name
+        self._service = (config.name, config.stream)
+        self._begins_queues = config.concurrency > 1
+        # A row's lock is this XOR its place, in both languages.
+        self._locks = int(hashlib.sha256(f"inbox_held {config.name} {config.stream}".encode()).hexdigest()[:15], 16)
+        self._db = db
+        self._access = access
+        self._backlog = backlog
+        self._next_queue: str | None = None
+        self._must_search = False
+
+    async def must_hold(self, event: Event) -> bool:
+        """Without concurrency, an event only joins a queue that exists."""
+        if self._begins_queues:
+            return True
+        return bool(self._access.queues and await self._db.row(_FIND_QUEUE, *self._service, _queue_of(event)))
+
+    async def store(self, event: Event) -> None:
+        queue = _queue_of(event)
+        async with self._db.bookkeeping():
+            await self._db.execute(_STORE, self._name, queue, *event.to_row())
+        self._next_queue = queue
+
+    async def take(self) -> Row | None:
+        """Try the queue that this loop has last touched. A search of all queues reads each dead row, so it is rare."""
+        queue = self._next_queue
+        self._next_queue = None
+        if queue is not None and (found := await self._db.row(_TAKE_FIRST, *self._service, queue, self._locks)):
+            return self._row_of(found)
+        is_due = self._must_search or time.monotonic() >= self._backlog.next_search
+        may_have_rows = self._begins_queues or self._access.queues
+        return await self._search() if is_due and may_have_rows else None
+
+    async def delete(self, row: Row) -> None:
+        queue = (*self._service, row.queue)
+        has_more = await self._db.row(_DELETE, *queue, row.place, row.event.id, *queue)
+        self._next_queue = row.queue if has_more else None
+
+    async def put_back(self, row: Row, pause: float) -> None:
+        """The pause keeps other loops from the row. It also occupies this loop, which bounds the failing events."""
+        async with self._db.bookkeeping():
+            await self._db.execute("SELECT pg_try_advisory_xact_lock(%s)", row.lock)
+            await asyncio.sleep(pause)
+            await self._db.execute(_COUNT_FAILURE, *self._service, row.queue, row.place, row.event.id)
+        self.search_next()
+
+    def search_next(self) -> None:
+        """Let this loop fetch only once no first row is free."""
+        self._must_search = True
+
+    async def _search(self) -> Row | None:
+        began = time.monotonic()
+        self._backlog.next_search = began + _search_interval(0)  # so the other loops do not search meanwhile
+        rows, *found = await self._db.row(_SEARCH, *self._service, self._name, self._locks)
+        now = time.monotonic()
+        self._backlog.next_search = now + _search_interval(now - began)
+        self._backlog.is_full = rows >= _MOST_ROWS
+        row = None if found[0] is None else self._row_of(tuple(found))
+        self._must_search = row is not None  # a replica that has died leaves several
+        return row
+
+    def _row_of(self, found: tuple[Any, ...]) -> Row:
+        queue, place, failures = found[:3]
+        return Row(queue, place, failures + 1, self._locks ^ place, Event.from_row(found[3:]))
+
+
+def _queue_of(event: Event) -> str:
+    return storable(event.aggregate_id or event.id)[:_KEY_LENGTH]
+
+
+def _search_interval(duration: float) -> float:
+    """A slow search, as under an old snapshot, is repeated less often."""
+    return min(0.5 + 50 * duration, 30)

@@ -1,0 +1,44 @@
+"""Runs tasks so that none outlives its caller, and so that a cancellation always ends them."""
+
+import asyncio
+from collections.abc import Coroutine, Iterable
+from typing import Any
+
+_Work = Coroutine[Any, Any, object]
+
+_CANCEL_AGAIN_SECONDS = 1
+
+
+async def run_all(works: Iterable[_Work]) -> None:
+    """Wait for all. The first error ends the others, and is raised."""
+    await _run(works, asyncio.FIRST_EXCEPTION)
+
+
+async def run_until(stop: asyncio.Event, work: _Work) -> None:
+    """Wait for the work, or cancel it at the stop."""
+    await _run([work, stop.wait()], asyncio.FIRST_COMPLETED)
+
+
+async def _run(works: Iterable[_Work], return_when: str) -> None:
+    tasks = [start(work) for work in works]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=return_when)
+        for task in done:
+            task.result()
+    finally:
+        for task in tasks:
+            cancel(task)
+        await asyncio.wait(tasks)
+
+
+def start(work: _Work) -> asyncio.Task[object]:
+    """Start a task whose error asyncio does not log if its owner has stopped waiting for it."""
+    task = asyncio.create_task(work)
+    task.add_done_callback(lambda _: task.cancelled() or task.exception())
+    return task
+
+
+def cancel(task: asyncio.Task[object]) -> None:
+    """Cancel a task until it ends. nats-py can swallow a cancellation, and so can wait_for before Python 3.12."""
+    if task.cancel():
+        task.get_loop().call_later(_CANCEL_AGAIN_SECONDS, cancel, task)

@@ -1,0 +1,67 @@
+// An event as the inbox's tables keep it. Its times are microseconds since 1970, which a Date would round.
+
+/** The columns that inbox_dead and inbox_held share, for toRow and for fromRow. */
+export const COLUMNS = "event_id, stream, stream_sequence, subject, headers, payload";
+export const SELECTED = "event_id AS id, stream, stream_sequence::text AS sequence, subject, headers::text, payload";
+
+const TIME = /^(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,6})\d*)?(Z|[+-]\d\d:\d\d)$/;
+
+export interface Event {
+  id: string;
+  stream: string;
+  sequence: string;
+  subject: string;
+  headers: Record<string, string[]>;
+  payload: Uint8Array;
+}
+
+export type EventRow = Omit<Event, "headers"> & { headers: string };
+
+export function headerOf(event: Event, name: string): string {
+  return event.headers[name]?.[0] ?? "";
+}
+
+export function aggregateOf(event: Event): string {
+  return headerOf(event, "Relay-Aggregate-Id");
+}
+
+export function isRepaired(event: Event): boolean {
+  return "Relay-Repaired" in event.headers;
+}
+
+export function committedAt(event: Event): bigint | undefined {
+  return parseTime(headerOf(event, "Relay-Committed-At"));
+}
+
+/** Returns what the log says of the event. */
+export function labelOf(event: Event): string {
+  return `event_id=${JSON.stringify(event.id)} aggregate_id=${JSON.stringify(aggregateOf(event))}`;
+}
+
+export function toRow(event: Event): unknown[] {
+  const entries = Object.entries(event.headers).map(([name, values]) => [storable(name), values.map(storable)]);
+  const headers = JSON.stringify(Object.fromEntries(entries));
+  return [event.id, event.stream, event.sequence, storable(event.subject), headers, event.payload];
+}
+
+export function fromRow({ id, stream, sequence, subject, headers, payload }: EventRow): Event {
+  return { id, stream, sequence, subject, headers: JSON.parse(headers) ?? {}, payload };
+}
+
+/** Replaces the character that PostgreSQL refuses. */
+export function storable(text: string): string {
+  return text.replaceAll("\0", "\ufffd");
+}
+
+/** Reads RFC 3339. */
+export function parseTime(text = ""): bigint | undefined {
+  const match = TIME.exec(text);
+  if (!match) return undefined;
+  const [, seconds, fraction = "", zone] = match;
+  const date = new Date(seconds + zone);
+  return Number.isNaN(date.getTime()) ? undefined : microsOf(date) + BigInt(fraction.padEnd(6, "0"));
+}
+
+export function microsOf(date: Date): bigint {
+  return BigInt(date.getTime()) * 1000n;
+}

@@ -1,0 +1,74 @@
+// Logs in to the host of the database that accepts writes. No error quotes the URL, which can have a password.
+
+import pg from "pg";
+import type { Config } from "./config.js";
+import { describe } from "./errors.js";
+import { within } from "./tasks.js";
+
+const URL_WAIT = 12_000;
+const HOST_WAIT = 3000;
+// A pooler accepts a login at once, and may then wait for a free session.
+const IS_READ_ONLY = { text: "SHOW transaction_read_only", query_timeout: 12_000 };
+
+/** The loops share it. */
+export class Login {
+  readonly #url: Config["databaseUrl"];
+
+  constructor(url: Config["databaseUrl"]) {
+    if (typeof url === "string") urlsOf(url); // a malformed URL is a wrong option, and no outage
+    this.#url = url;
+  }
+
+  async connect(): Promise<pg.Client> {
+    return connectToPrimary(typeof this.#url === "string" ? urlsOf(this.#url) : await ask(this.#url));
+  }
+}
+
+export function hangUp(client: pg.Client): void {
+  void client.end();
+  setTimeout(() => client.connection.stream.destroy(), 1000).unref(); // a vanished host does not acknowledge the end
+}
+
+/** The function may ask a store of secrets, so its error and its silence are outages. */
+async function ask(url: () => string | Promise<string>): Promise<string[]> {
+  try {
+    const text = await within(URL_WAIT, url(), () => {
+      throw new Error(`it has not answered for ${URL_WAIT / 1000} s`);
+    });
+    return urlsOf(String(text));
+  } catch (err) {
+    throw new Error(`the function for databaseUrl has failed: ${describe(err)}`);
+  }
+}
+
+function urlsOf(text: string): string[] {
+  return text.trim().split(/\s+/).flatMap(urlForEachHost);
+}
+
+/** pg takes only one host in a URL. An @ in the path is the rest of a password, which the log must not show. */
+function urlForEachHost(url: string): string[] {
+  const parts = /^(postgres(?:ql)?:\/\/(?:[^/?#]*@)?)([^/?#@]*)((?:\/[^?#@]*)?(?:\?.*)?)$/.exec(url);
+  const hosts = parts?.[2].split(",") ?? [];
+  if (!parts || !hosts.every((host) => URL.canParse(`postgres://${host}`))) {
+    throw new TypeError("databaseUrl: want postgres://USER:PASSWORD@HOST/DATABASE, with a percent-encoded password");
+  }
+  return hosts.map((host) => parts[1] + host + parts[3]);
+}
+
+async function connectToPrimary(urls: string[]): Promise<pg.Client> {
+  const failures: string[] = [];
+  for (const connectionString of urls) {
+    const client = new pg.Client({ connectionString, connectionTimeoutMillis: HOST_WAIT });
+    client.on("error", () => {}); // it would end the program; the next query fails instead
+    try {
+      await client.connect();
+      const { rows } = await client.query(IS_READ_ONLY);
+      if (rows[0].transaction_read_only === "off") return client;
+      failures.push(`${client.host}:${client.port} is read-only`);
+    } catch (err) {
+      failures.push(`${client.host}:${client.port}: ${describe(err)}`);
+    }
+    hangUp(client);
+  }
+  throw new Error(`no host of the database accepts writes: ${failures.join("; ")}`);
+}

@@ -1,0 +1,110 @@
+// The way of an event, from JetStream or from its queue to its ack. A replica runs `concurrency` of these loops.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Broker } from "./broker.js";
+import type { Checks } from "./checks.js";
+import type { Config } from "./config.js";
+import type { Consumer } from "./consumer.js";
+import { type Database, TakenError } from "./database.js";
+import { Deliveries, type Delivery } from "./deliveries.js";
+import { Inbox } from "./inbox.js";
+import type { Outages } from "./outages.js";
+import { Pruner } from "./prune.js";
+import { type Backlog, Queues, type Row } from "./queues.js";
+
+/** After a failed attempt, and while the queues are full. */
+const PAUSE = 1000;
+
+/** What the loops of one call of serve share. */
+export interface Replica {
+  config: Config;
+  broker: Broker;
+  consumer: Consumer;
+  checks: Checks;
+  outages: Outages;
+  backlog: Backlog;
+}
+
+/** Handles one event at a time, on its own connection to PostgreSQL. One task owns it. */
+export class Loop {
+  readonly #replica: Replica;
+  readonly #checks: Checks;
+  readonly #db: Database;
+  readonly #inbox: Inbox;
+  readonly #queues: Queues;
+  readonly #pruner: Pruner | undefined;
+
+  constructor(replica: Replica, db: Database, { prunes }: { prunes: boolean }) {
+    const { config, checks } = replica;
+    const age = config.pruneOlderThan;
+    this.#replica = replica;
+    this.#checks = checks;
+    this.#db = db;
+    this.#inbox = new Inbox(config, db, checks.access);
+    this.#queues = new Queues(config, db, checks.access, replica.backlog);
+    this.#pruner = age && prunes ? new Pruner(config, age, db, replica.consumer) : undefined;
+  }
+
+  async run(stop: AbortSignal): Promise<void> {
+    while (!stop.aborted) {
+      try {
+        await this.#consume(stop);
+      } catch (err) {
+        await this.#replica.outages.pause(this.#db, err);
+      }
+    }
+  }
+
+  /** Both servers answer before the first fetch, so nobody counts up deliveries during an outage. */
+  async #consume(stop: AbortSignal): Promise<void> {
+    await this.#checks.run(this.#db, this.#inbox);
+    this.#replica.outages.resume(this.#db);
+    this.#queues.searchNext();
+    const deliveries = new Deliveries(this.#replica.config, this.#replica.broker);
+    try {
+      while (!stop.aborted) await this.#step(deliveries);
+    } finally {
+      deliveries.close();
+    }
+  }
+
+  async #step(deliveries: Deliveries): Promise<void> {
+    if (this.#checks.areDue()) return this.#checks.run(this.#db, this.#inbox);
+    if (this.#pruner?.isDue()) return this.#pruner.step();
+    const row = await this.#queues.take();
+    if (row) return this.#handleRow(row);
+    if (this.#replica.backlog.isFull) return sleep(PAUSE);
+    const delivery = await deliveries.fetch();
+    if (delivery) return this.#handleDelivery(delivery);
+  }
+
+  /** Answers JetStream after a transaction has ended. After an outage, the event comes again unanswered. */
+  async #handleDelivery(delivery: Delivery): Promise<void> {
+    const { event } = delivery;
+    const exclusion = await this.#checks.start.excludes(delivery);
+    if (exclusion) {
+      await this.#inbox.skip(event, exclusion);
+      delivery.ack();
+    } else if (await this.#queues.mustHold(event)) {
+      await this.#queues.store(event);
+      delivery.ack();
+      const row = await this.#queues.take(); // in this step, so that a stop does not leave it behind
+      if (row) await this.#handleRow(row);
+    } else if (await this.#inbox.settle(event, delivery.attempt)) {
+      delivery.ack();
+    } else {
+      delivery.nak(PAUSE);
+    }
+  }
+
+  async #handleRow(row: Row): Promise<void> {
+    try {
+      const isSettled = await this.#inbox.settle(row.event, row.attempt, row.lock);
+      if (isSettled) await this.#queues.delete(row);
+      else await this.#queues.putBack(row, PAUSE);
+    } catch (err) {
+      if (!(err instanceof TakenError)) throw err;
+      this.#queues.searchNext();
+    }
+  }
+}

@@ -1,0 +1,157 @@
+// A queue in inbox_held for each aggregate, so that several loops can work and each aggregate keeps its order.
+//
+// JetStream has one message in flight, and gets its ack when the row has committed, so the rows have the stream's order.
+// Only the first row of a queue is handed out, and it is deleted after its event's commit. A transaction's advisory lock
+// marks it as taken. That only saves work: if two loops get one row, the second claim waits for the first.
+
+import { createHash } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Access } from "./access.js";
+import type { Config } from "./config.js";
+import type { Database } from "./database.js";
+import { aggregateOf, COLUMNS, type Event, type EventRow, fromRow, SELECTED, storable, toRow } from "./event.js";
+
+const MOST_ROWS = 1000; // a longer backlog stays in the stream, where relay status sees it
+const KEY_LENGTH = 200; // characters; aggregates that begin alike share a queue
+
+const SERVICE = "WHERE consumer = $1 AND stream = $2";
+const QUEUE = `${SERVICE} AND aggregate_id = $3`;
+const ROW = `${QUEUE} AND place = $4 AND event_id = $5`; // a failover can issue a place again
+const FIRST = `FROM inbox_held ${QUEUE} ORDER BY place LIMIT 1`;
+const TAKEN = `aggregate_id AS queue, place::text, attempts, ${SELECTED}`;
+// The lock ends with the statement, which only passes over the rows that other loops have.
+const isFree = (locks: string): string => `pg_try_advisory_xact_lock(${locks} # place)`;
+
+const FIND_QUEUE = `SELECT place ${FIRST}`;
+// A second delivery writes too, so that its commit also waits for a synchronous standby.
+const STORE = `INSERT INTO inbox_held AS h (consumer, aggregate_id, ${COLUMNS})
+  VALUES ($1, $2, $3, $4, $5, $6, $7::jsonb, $8)
+  ON CONFLICT (consumer, event_id, stream, stream_sequence) DO UPDATE SET attempts = h.attempts`;
+const TAKE_FIRST = `SELECT ${TAKEN} FROM (SELECT * ${FIRST}) front WHERE ${isFree("$4")}`;
+// The fewest failures come first, because a failing event may depend on one of another aggregate.
+// A row that is less than a second old is left to the loop that has stored it.
+const SEARCH = `WITH queued AS (SELECT aggregate_id, place, attempts, due_at FROM inbox_held ${SERVICE}),
+  fronts AS (SELECT DISTINCT ON (aggregate_id) * FROM queued ORDER BY aggregate_id, place),
+  ranked AS MATERIALIZED (SELECT * FROM fronts WHERE due_at NOT BETWEEN now() - interval '1 s' AND clock_timestamp()
+    ORDER BY attempts, place)
+  SELECT * FROM (SELECT count(*)::int FROM queued) backlog LEFT JOIN (SELECT ${TAKEN} FROM inbox_held WHERE consumer = $1
+    AND (aggregate_id, place) = (SELECT aggregate_id, place FROM ranked WHERE ${isFree("$3")} LIMIT 1)) front ON true`;
+// It need not wait for the disk: a row that comes back after a crash is a duplicate.
+const DELETE = `SET LOCAL synchronous_commit = off; DELETE FROM inbox_held ${ROW}; ${FIND_QUEUE}`;
+// due_at stays the time of arrival, so that InboxHeldEvents sees an event that keeps failing.
+const COUNT_FAILURE = `UPDATE inbox_held SET attempts = attempts + 1 ${ROW}`;
+
+type Found = EventRow & { queue: string; place: string; attempts: number };
+type Searched = { count: number } & (Found | { queue: null });
+
+/** What the latest search of any loop has found. The loops share it. */
+export class Backlog {
+  isFull = false;
+  nextSearch = 0;
+}
+
+/** The first row of a queue. */
+export interface Row {
+  queue: string;
+  place: bigint;
+  attempt: number;
+  lock: bigint;
+  event: Event;
+}
+
+/** One loop owns it. */
+export class Queues {
+  readonly #name: string;
+  readonly #service: [name: string, stream: string];
+  readonly #beginsQueues: boolean;
+  /** A row's lock is this XOR its place, in both languages. */
+  readonly #locks: bigint;
+  readonly #db: Database;
+  readonly #access: Access;
+  readonly #backlog: Backlog;
+  #nextQueue: string | undefined;
+  #mustSearch = false;
+
+  constructor({ name, stream, concurrency }: Config, db: Database, access: Access, backlog: Backlog) {
+    const digest = createHash("sha256").update(`inbox_held ${name} ${stream}`).digest("hex");
+    this.#name = name;
+    this.#service = [name, stream];
+    this.#beginsQueues = concurrency > 1;
+    this.#locks = BigInt(`0x${digest.slice(0, 15)}`);
+    this.#db = db;
+    this.#access = access;
+    this.#backlog = backlog;
+  }
+
+  /** Without concurrency, an event only joins a queue that exists. */
+  async mustHold(event: Event): Promise<boolean> {
+    if (this.#beginsQueues) return true;
+    return Boolean(this.#access.queues && (await this.#db.row(FIND_QUEUE, ...this.#service, queueOf(event))));
+  }
+
+  async store(event: Event): Promise<void> {
+    const queue = queueOf(event);
+    await this.#db.bookkeeping(() => this.#db.query(STORE, this.#name, queue, ...toRow(event)));
+    this.#nextQueue = queue;
+  }
+
+  /** Tries the queue that this loop has last touched. A search of all queues reads each dead row, so it is rare. */
+  async take(): Promise<Row | undefined> {
+    const queue = this.#nextQueue;
+    this.#nextQueue = undefined;
+    if (queue !== undefined) {
+      const found = await this.#db.row<Found>(TAKE_FIRST, ...this.#service, queue, this.#locks);
+      if (found) return this.#rowOf(found);
+    }
+    const isDue = this.#mustSearch || performance.now() >= this.#backlog.nextSearch;
+    const mayHaveRows = this.#beginsQueues || this.#access.queues;
+    return isDue && mayHaveRows ? this.#search() : undefined;
+  }
+
+  async delete(row: Row): Promise<void> {
+    const hasMore = await this.#db.row(DELETE, ...this.#service, row.queue, row.place, row.event.id);
+    this.#nextQueue = hasMore ? row.queue : undefined;
+  }
+
+  /** The pause keeps other loops from the row. It also occupies this loop, which bounds the failing events. */
+  async putBack(row: Row, pause: number): Promise<void> {
+    await this.#db.bookkeeping(async () => {
+      await this.#db.query("SELECT pg_try_advisory_xact_lock($1)", row.lock);
+      await sleep(pause);
+      await this.#db.query(COUNT_FAILURE, ...this.#service, row.queue, row.place, row.event.id);
+    });
+    this.searchNext();
+  }
+
+  /** Lets this loop fetch only once no first row is free. */
+  searchNext(): void {
+    this.#mustSearch = true;
+  }
+
+  async #search(): Promise<Row | undefined> {
+    const began = performance.now();
+    this.#backlog.nextSearch = began + searchInterval(0); // so the other loops do not search meanwhile
+    const [found] = (await this.#db.query<Searched>(SEARCH, ...this.#service, this.#locks)).rows;
+    const now = performance.now();
+    this.#backlog.nextSearch = now + searchInterval(now - began);
+    this.#backlog.isFull = found.count >= MOST_ROWS;
+    const row = found.queue === null ? undefined : this.#rowOf(found);
+    this.#mustSearch = row !== undefined; // a replica that has died leaves several
+    return row;
+  }
+
+  #rowOf(found: Found): Row {
+    const place = BigInt(found.place);
+    return { queue: found.queue, place, attempt: found.attempts + 1, lock: this.#locks ^ place, event: fromRow(found) };
+  }
+}
+
+function queueOf(event: Event): string {
+  const characters = [...storable(aggregateOf(event) || event.id)];
+  return characters.slice(0, KEY_LENGTH).join("");
+}
+
+/** A slow search, as under an old snapshot, is repeated less often. */
+function searchInterval(duration: number): number {
+  return Math.min(500 + 50 * duration, 30_000);
+}

@@ -1,0 +1,31 @@
+// Waits for work that cannot be cancelled, up to a stop, an error or a deadline.
+
+/** Waits for all. The first error stops the others, and is thrown when they have ended. */
+export async function runAll(stop: AbortSignal, works: { run(stop: AbortSignal): Promise<void> }[]): Promise<void> {
+  const failure = new AbortController();
+  const signal = AbortSignal.any([stop, failure.signal]);
+  await Promise.all(works.map((work) => work.run(signal).catch((err: unknown) => failure.abort(err))));
+  failure.signal.throwIfAborted();
+}
+
+/** Waits for the work, or abandons it at the stop. */
+export function runUntil(stop: AbortSignal, work: Promise<void>): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const abandon = (): void => resolve();
+    stop.addEventListener("abort", abandon, { once: true });
+    void work.then(resolve, reject).finally(() => stop.removeEventListener("abort", abandon));
+  });
+}
+
+/** Waits for the work. If that takes too long, the result is what late returns or throws. */
+export async function within<T>(milliseconds: number, work: T | Promise<T>, late: () => T): Promise<T> {
+  let timer: NodeJS.Timeout | undefined;
+  const deadline = new Promise((resolve) => {
+    timer = setTimeout(resolve, milliseconds);
+  });
+  try {
+    return await Promise.race([work, deadline.then(late)]);
+  } finally {
+    clearTimeout(timer);
+  }
+}
