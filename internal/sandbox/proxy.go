@@ -141,6 +141,16 @@ func (p *Proxy) Freeze() {
 	}
 }
 
+// Silence stops the traffic of all open connections for good, without closing them. New connections work, as after a
+// load balancer has forgotten the old ones.
+func (p *Proxy) Silence() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.conns {
+		c.silent.Store(true)
+	}
+}
+
 // Thaw ends a Freeze.
 func (p *Proxy) Thaw() {
 	p.mu.Lock()

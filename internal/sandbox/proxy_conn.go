@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -22,6 +23,7 @@ type proxyConn struct {
 	number int // from 1, in the order of arrival
 	ctx    context.Context
 	cancel context.CancelFunc
+	silent atomic.Bool // see [Proxy.Silence]
 
 	mu     sync.Mutex
 	client *net.TCPConn
@@ -92,8 +94,12 @@ func (c *proxyConn) dial() bool {
 	return true
 }
 
-// passGate waits while the proxy is frozen. It returns false if the connection has ended meanwhile.
+// passGate waits while the proxy is frozen or the connection is silent. It returns false if the connection has
+// ended meanwhile.
 func (c *proxyConn) passGate() bool {
+	if c.silent.Load() {
+		<-c.ctx.Done()
+	}
 	for {
 		gate, _ := c.proxy.open()
 		select {

@@ -55,12 +55,13 @@ func killAfterCommit(s *site) {
 		return m.ToServer && strings.HasPrefix(m.Subject, "$JS.ACK.")
 	})
 	s.NATSProxy.OnNATS(hook)
-	s.publish("first", "next")
+	s.publish("first")
 	replica := s.replica()
 	s.AwaitHold(held)
-	s.expectRows(`SELECT id FROM effects`, "first")
+	s.Await(`EXISTS (SELECT FROM effects)`)
 	s.Must(replica.Kill())
 	s.NATSProxy.Cut()
+	s.publish("next")
 	s.replica()
 	s.expectEffects("first", "next")
 	if deliveries := s.awaitIdle().Delivered.Consumer; deliveries < 3 {
@@ -70,9 +71,7 @@ func killAfterCommit(s *site) {
 
 // The WAL writer is frozen, so the crash loses each commit that has not flushed its own WAL.
 func asynchronousCommits(s *site) {
-	pg := harness.OwnPostgres(s.T, map[string]string{"synchronous_commit": "off"})
-	s.useDatabase(pg.URL("postgres"))
-	s.Exec(ownTables)
+	pg := s.useOwnPostgres(map[string]string{"synchronous_commit": "off"})
 	s.publish("first")
 	s.replica()
 	s.expectEffects("first")
@@ -88,25 +87,6 @@ func asynchronousCommits(s *site) {
 	s.expectEffects("first", "acked", "last")
 }
 
-// A commit waits for a synchronous standby when Ctrl-C ends the service. If that cancelled the wait, another replica
-// would see the claim, and ack an event that a failover loses.
-func interruptedCommit(s *site) {
-	pg := harness.OwnPostgres(s.T, nil)
-	s.useDatabase(pg.URL("postgres"))
-	s.Exec(ownTables)
-	s.publish("first")
-	replica := s.replica()
-	s.expectEffects("first")
-	s.Must(pg.Set(s.T.Context(), "synchronous_standby_names", "absent"))
-	s.Await(`current_setting('synchronous_standby_names') = 'absent'`)
-	s.Exec(`CHECKPOINT`) // the checkpointer tells the sessions of that setting
-	s.publish("in doubt")
-	s.Await(`EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')`)
-	s.Must(replica.Signal(syscall.SIGINT))
-	s.exitCode(replica)
-	s.expectRows(`SELECT event_id FROM processed_events`, "first")
-}
-
 // An outage is no failure of the event, and its deliveries do not rise meanwhile.
 func readOnlyDatabase(s *site) {
 	consumer := s.impatientConsumer()
@@ -114,15 +94,18 @@ func readOnlyDatabase(s *site) {
 	s.publish("waits at the gate")
 	replica := s.replica("ATTEMPTS=1", "TIMEOUT=3600")
 	s.Await(`EXISTS (SELECT ` + atTheGate + `)`)
+	if s.concurrency > 1 {
+		s.awaitAcks()
+	}
+	before, err := consumer.Info(s.T.Context())
+	s.Must(err)
 	database := `ALTER DATABASE ` + fixture.Ident(s.Conn.Config().Database)
 	s.Exec(database + ` SET default_transaction_read_only = on`)
 	s.Exec(`SELECT pg_terminate_backend(pid) ` + atTheGate)
-	sandbox.WaitFor(s.T, harness.Limit, "the service keeps reconnecting", func() (bool, error) {
-		return harness.Lines(replica.Tail(), "read-only") >= 3, nil
-	})
+	s.awaitLines(replica, "read-only", 3)
 	info, err := consumer.Info(s.T.Context())
 	s.Must(err)
-	if info.Delivered.Consumer != 1 {
+	if info.Delivered.Consumer != before.Delivered.Consumer {
 		s.T.Errorf("%d deliveries during the outage", info.Delivered.Consumer)
 	}
 	s.Exec(openGate)
@@ -133,14 +116,7 @@ func readOnlyDatabase(s *site) {
 // The primary dies under a handler, and the connection to NATS breaks, too. The URL lists the standby first.
 func failover(s *site) {
 	ctx := s.T.Context()
-	primary := harness.OwnPostgres(s.T, nil)
-	standby, err := primary.StartStandby(ctx)
-	s.Must(err)
-	s.T.Cleanup(func() { _ = standby.Close() })
-	s.Must(primary.Set(ctx, "synchronous_standby_names", "walreceiver"))
-	s.useDatabase(primary.URL("postgres"))
-	s.Await(`EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')`)
-	s.Exec(ownTables)
+	primary, standby := s.useSynchronousPair()
 	s.impatientConsumer()
 	s.Exec(closeGate)
 	s.publish("first", "waits at the gate", "last")

@@ -3,7 +3,9 @@ package clients
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 
@@ -18,7 +20,7 @@ import (
 	"github.com/relay/relay/test/reference"
 )
 
-// Two replicas create the tables and the JetStream consumer at once, and the consumer has the manual's settings.
+// Two replicas create the tables and the JetStream consumer at once.
 func orderAndDuplicates(s *site) {
 	ids := fixture.EventIDs(1, 40)
 	s.publish(ids...)
@@ -26,7 +28,10 @@ func orderAndDuplicates(s *site) {
 	s.replica("SUBJECTS=outbox.order.>")
 	s.replica("SUBJECTS=outbox.order.>")
 	s.expectEffects(ids...)
+}
 
+func consumerOfTheManual(s *site) {
+	s.replica("SUBJECTS=outbox.order.>")
 	created := s.awaitIdle().Config
 	byTheManual := created
 	block := reference.BlockWith(s.T, reference.ManualPage(s.T, "any-language.md"), "durable_name")
@@ -147,6 +152,7 @@ func oddMessages(s *site) {
 	s.expectDead("is permanent", "OUTBOX message 3", "OUTBOX message 4", "OUTBOX message 5", "binary")
 	dead, err := inbox.Dead(s.T.Context(), s.Conn, "shipping", 10)
 	s.Must(err)
+	slices.SortFunc(dead, func(a, b inbox.DeadEvent) int { return int(a.StreamSequence) - int(b.StreamSequence) })
 	if dead[0].AggregateID != "Zürich 李" || !bytes.Equal(dead[4].Data, binary.Data) {
 		s.T.Errorf("relay reads the dead letters as %+v", dead)
 	}
@@ -154,6 +160,38 @@ func oddMessages(s *site) {
 	s.replica("SUBJECTS=outbox.*.placed", cured)
 	s.retryAll()
 	s.expectRows(`SELECT id FROM effects WHERE seen = 'outbox.büro.placed Zürich 李 408' ORDER BY n`, "o'b%s$1", "is permanent")
+}
+
+// nats.go refuses to send this name. Python's client skips such a header, and TypeScript's refuses them all.
+func unreadableHeader(s *site) {
+	const headers = "NATS/1.0\r\nNats-Msg-Id: odd\r\nno name: 1\r\n\r\n"
+	conn, err := new(net.Dialer).DialContext(s.T.Context(), "tcp", s.NC.ConnectedAddr())
+	s.Must(err)
+	defer conn.Close()
+	const login = `CONNECT {"user": "admin", "pass": "secret", "headers": true}`
+	_, err = fmt.Fprintf(conn, "%s\r\nHPUB %s %d %d\r\n%s1\r\n", login, placed, len(headers), len(headers)+1, headers)
+	s.Must(err)
+	s.WaitCount(1)
+	s.replica()
+	if strings.HasSuffix(s.service.script, ".py") {
+		s.expectEffects("odd")
+		return
+	}
+	s.expectEffects()
+	s.expectRows(`SELECT event_id FROM inbox_dead WHERE reason LIKE '%unreadable headers%'`, "OUTBOX message 1")
+}
+
+// The runbook says to search the log for these phrases, and for the aggregate.
+func logOfAFailure(s *site) {
+	s.publish("fails", "hangs")
+	replica := s.replica("ATTEMPTS=2", "TIMEOUT=3600")
+	s.awaitLog(replica, "an event is a dead letter")
+	s.awaitLog(replica, "a handler is slow")
+	harness.Says(s.T, "the log", strings.ReplaceAll(replica.Tail(), `"`, "'"),
+		"an event failed, trying again: event_id='fails' aggregate_id='order-1'",
+		"an event is a dead letter: event_id='fails' aggregate_id='order-1'",
+		"a handler is slow: event_id='hangs' aggregate_id='order-1'",
+		s.service.script)
 }
 
 // A replay has deleted the ids of two dead letters. One event comes again before its retry, and one after it.
@@ -175,6 +213,7 @@ func deadLetterComesAgain(s *site) {
 func commandsOfRelay(s *site) {
 	s.MustDo("outbox", "create")
 	s.MustDo("slot", "create")
+	s.Exec(`ALTER TABLE outbox ALTER aggregate_id SET DEFAULT 'order-1'`)
 	s.Deliver(3)
 	s.replica("SUBJECTS=outbox.a", "START=1")
 	ids := fixture.EventIDs(1, 3)

@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/fixture"
 	"github.com/relay/relay/test/harness"
 )
@@ -21,6 +22,7 @@ func (s *site) expectRefusal(text string, env ...string) {
 	}
 	errorLines := regexp.MustCompile(`(?m)^[\w.]*Error: .*`).FindAllString(replica.Tail(), -1) // without quoted source
 	harness.Says(s.T, "the error", strings.Join(errorLines, "\n"), text)
+	s.expectLines(replica, "has stopped: ", 1)
 	for info := range s.Stream().ListConsumers(s.T.Context()).Info() {
 		if info.Delivered.Consumer > 0 {
 			s.T.Errorf("%s: the replica has fetched a message", text)
@@ -37,6 +39,8 @@ func wrongArguments(s *site) {
 		"SUBJECTS=outbox.*.a outbox.b.>": "overlap",
 		"SUBJECTS=order.placed":          "is not in the stream OUTBOX",
 		"ATTEMPTS=0":                     "attempts",
+		"CONCURRENCY=0":                  "concurrency",
+		"CONCURRENCY=1.5":                "concurrency",
 		"TIMEOUT=0":                      "timeout",
 		"PRUNE_HOURS=-1":                 "max_age",
 
@@ -108,4 +112,33 @@ func registration(s *site) {
 	serve("of a service with acks and no ids")
 	s.Must(s.JS.DeleteConsumer(s.T.Context(), "OUTBOX", "shipping"))
 	serve("of a service with ids and no acks")
+}
+
+// A repair's copy would renew its id, which this role may not.
+func roleWithoutUpdate(s *site) {
+	_, login := s.narrowRole()
+	s.publish("first")
+	s.replica(login)
+	s.expectEffects("first")
+	repaired := event("first")
+	repaired.Header.Set(outbox.HeaderRepaired, "true")
+	s.publishMsg(repaired)
+	s.publish("next")
+	s.expectEffects("first", "next")
+}
+
+func droppedInbox(s *site) {
+	const advice = "if the effects still exist, restore the tables, and neither redeliver nor recreate the consumer"
+	s.publish("first")
+	replica := s.replica()
+	s.expectEffects("first")
+	s.terminate(replica)
+	s.expectLines(replica, advice, 0)
+
+	s.Exec(`DROP TABLE ` + s.Text(`SELECT string_agg(tablename, ', ') FROM pg_tables WHERE tablename ~ '^(inbox|processed)_'`))
+	s.publish("next")
+	replica = s.replica()
+	s.expectEffects("first", "next")
+	s.terminate(replica)
+	s.expectLines(replica, advice, 1)
 }

@@ -2,6 +2,7 @@ package clients
 
 import (
 	"cmp"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,22 +38,60 @@ const (
 // site has the servers of the service shipping. No relay runs unless a case starts one.
 type site struct {
 	*fixture.Scene
-	service program
+	service     program
+	concurrency int    // of a package's replicas
+	aggregate   string // of each event that names none, so that those keep their order
 }
 
 func newSite(t *testing.T, service program) *site {
 	t.Helper()
 	broker := sandbox.NATSWithPermissions(t, reference.Checklist(t, nil))
-	return &site{service: service, Scene: fixture.NewScene(t, harness.Config{
+	return &site{service: service, concurrency: 1, Scene: fixture.NewScene(t, harness.Config{
 		NATSURL: "nats://admin:secret@" + broker.Addr(), NATSAddr: broker.Addr(), StreamName: "OUTBOX",
 		DDL: []string{ownTables}, NoSlot: true,
 	})}
 }
 
 // useDatabase makes the test and later replicas use another database.
-func (s *site) useDatabase(url string) {
-	s.Database = url
-	s.Conn = sandbox.Connect(s.T, url)
+func (s *site) useDatabase(address string) {
+	s.Database = address
+	s.Conn = sandbox.Connect(s.T, address)
+}
+
+// useOwnPostgres moves the service to a new server, which a case may stop.
+func (s *site) useOwnPostgres(settings map[string]string) *sandbox.Postgres {
+	pg := harness.OwnPostgres(s.T, settings)
+	s.useDatabase(pg.URL("postgres"))
+	s.Exec(ownTables)
+	return pg
+}
+
+// databaseThrough returns the database's URL with the address of a proxy.
+func (s *site) databaseThrough(proxy *sandbox.Proxy) string {
+	address, err := url.Parse(s.Database)
+	s.Must(err)
+	address.Host = proxy.Addr()
+	return address.String()
+}
+
+// narrowRole creates the inbox's tables and a role that may neither update a claim nor use inbox_consumers.
+// It returns the role's name, and its variable for a replica.
+func (s *site) narrowRole() (role, login string) {
+	role = sandbox.Name(s.T)
+	s.Exec(inbox.DDL())
+	s.Exec(strings.ReplaceAll(`CREATE ROLE :role LOGIN PASSWORD 'secret';
+		GRANT SELECT, INSERT ON processed_events TO :role;
+		GRANT ALL ON effects, effects_n_seq, inbox_dead, inbox_horizons TO :role`, ":role", role))
+	if s.service.script == goScript {
+		s.Exec(`GRANT ALL ON inbox_sequences TO ` + role)
+	}
+	if s.concurrency > 1 {
+		s.Exec(`GRANT SELECT, INSERT, UPDATE, DELETE ON inbox_held TO ` + role)
+	}
+	address, err := url.Parse(s.Database)
+	s.Must(err)
+	address.User = url.UserPassword(role, "secret")
+	return role, "DATABASE_URL=" + address.String()
 }
 
 // replica starts the service, with variables that override the usual ones.
@@ -61,6 +100,9 @@ func (s *site) replica(env ...string) *sandbox.Process {
 	usual := []string{
 		"CONSUMER=shipping", "SUBJECTS=" + placed,
 		"DATABASE_URL=" + s.Database, "NATS_URL=nats://shipping:secret@" + s.NATSProxy.Addr(),
+	}
+	if s.concurrency > 1 {
+		usual = append(usual, "CONCURRENCY="+strconv.Itoa(s.concurrency))
 	}
 	return s.service.start(s.T, append(usual, env...)...)
 }
@@ -88,6 +130,23 @@ func (s *site) awaitLog(replica *sandbox.Process, text string) {
 	sandbox.WaitFor(s.T, harness.Limit, "the log has "+text, func() (bool, error) {
 		return strings.Contains(replica.Tail(), text), nil
 	})
+}
+
+// awaitLines waits until the log has a text in several lines, each of which may take its time.
+func (s *site) awaitLines(replica *sandbox.Process, text string, lines int) {
+	s.T.Helper()
+	for n := range lines {
+		sandbox.WaitFor(s.T, harness.Limit, "the log has once more: "+text, func() (bool, error) {
+			return harness.Lines(replica.Tail(), text) > n, nil
+		})
+	}
+}
+
+func (s *site) expectLines(replica *sandbox.Process, text string, want int) {
+	s.T.Helper()
+	if got := harness.Lines(replica.Tail(), text); got != want {
+		s.T.Errorf("the log has %q in %d lines, want %d", text, got, want)
+	}
 }
 
 func (s *site) exitCode(replica *sandbox.Process) int {
@@ -121,6 +180,9 @@ func (s *site) publish(ids ...string) {
 // publishMsg stores a message. If its id has been there before, it waits out the duplicate window.
 func (s *site) publishMsg(m *nats.Msg) {
 	s.T.Helper()
+	if s.aggregate != "" && m.Header != nil && m.Header.Get(outbox.HeaderAggregateID) == "" {
+		m.Header.Set(outbox.HeaderAggregateID, s.aggregate)
+	}
 	sandbox.WaitFor(s.T, harness.Limit, "the message is stored", func() (bool, error) {
 		ack, err := s.JS.PublishMsg(s.T.Context(), m)
 		return err == nil && !ack.Duplicate, err
@@ -131,13 +193,29 @@ func (s *site) publishMsg(m *nats.Msg) {
 func (s *site) impatientConsumer() jetstream.Consumer {
 	s.T.Helper()
 	config := jetstream.ConsumerConfig{Durable: "shipping", FilterSubject: placed, MaxAckPending: 1, AckWait: time.Second}
+	if s.service.script == goScript {
+		config = inbox.ConsumerConfig("shipping")
+		config.FilterSubject = placed
+		handOverSoon(&config)
+	}
 	consumer, err := s.JS.CreateConsumer(s.T.Context(), "OUTBOX", config)
 	s.Must(err)
 	return consumer
 }
 
-// awaitIdle waits until the service has acked all its messages.
-func (s *site) awaitIdle() (info *jetstream.ConsumerInfo) {
+// awaitIdle waits until the service has acked all its messages, and has emptied its queues.
+func (s *site) awaitIdle() *jetstream.ConsumerInfo {
+	s.T.Helper()
+	info := s.awaitAcks()
+	if s.concurrency > 1 {
+		sandbox.WaitFor(s.T, 2*harness.Limit, "the queues are empty", func() (bool, error) {
+			return s.Text(`SELECT count(*) FROM inbox_held WHERE stream = 'OUTBOX'`) == "0", nil
+		})
+	}
+	return info
+}
+
+func (s *site) awaitAcks() (info *jetstream.ConsumerInfo) {
 	s.T.Helper()
 	sandbox.WaitFor(s.T, 2*harness.Limit, "all messages are acked", func() (bool, error) {
 		consumer, err := s.JS.Consumer(s.T.Context(), "OUTBOX", "shipping")

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -11,7 +12,12 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
+func TestMain(m *testing.M) {
+	if slices.Contains(os.Args, goScript) {
+		os.Exit(serveInGo())
+	}
+	os.Exit(harness.Run(m))
+}
 
 // program is an interpreter and a script.
 type program struct{ interpreter, script string }
@@ -39,6 +45,11 @@ func TestTypeScript(t *testing.T) {
 	runSuite(t, typescript(t, "testdata/service.mts"))
 }
 
+func TestGo(t *testing.T) {
+	t.Parallel()
+	runCases(t, program{script: goScript}, 1, effectCases())
+}
+
 // announceSkip writes to the terminal, because go test ./... hides the output of a package that passes.
 func announceSkip(t *testing.T, language, variable string) {
 	if !t.Skipped() {
@@ -52,43 +63,128 @@ func announceSkip(t *testing.T, language, variable string) {
 	_, _ = fmt.Fprintf(terminal, "skipped: the tests of %s, which need %s (see CONTRIBUTING.md)\n", language, variable)
 }
 
+// runSuite runs all cases with a package, and those about effects also with concurrency.
 func runSuite(t *testing.T, service program) {
-	for name, play := range map[string]func(*site){
-		"order and duplicates":       orderAndDuplicates,
-		"mistakes":                   mistakes,
-		"mistakes behind PgBouncer":  mistakesBehindPgBouncer,
-		"attempts":                   attempts,
-		"default attempts":           defaultAttempts,
-		"timeouts":                   timeouts,
-		"odd messages":               oddMessages,
-		"dead letter comes again":    deadLetterComesAgain,
-		"commands of relay":          commandsOfRelay,
-		"frozen replica":             frozenReplica,
-		"hung replica":               hungReplica,
-		"kill before the commit":     killBeforeCommit,
-		"kill after the commit":      killAfterCommit,
-		"asynchronous commits":       asynchronousCommits,
-		"read-only database":         readOnlyDatabase,
-		"failover":                   failover,
-		"deleted consumer":           deletedConsumer,
-		"interrupted commit":         interruptedCommit,
+	runCases(t, service, 1, effectCases(), guardCases(), runtimeCases(), setupCases())
+	t.Run("concurrency 4", func(t *testing.T) {
+		t.Parallel()
+		sandbox.Long(t)
+		runCases(t, service, 4, effectCases(), guardCases(), queueCases())
+	})
+	t.Run("silence and stops at concurrency 4", func(t *testing.T) {
+		t.Parallel()
+		sandbox.Full(t)
+		runCases(t, service, 4, runtimeCases())
+	})
+}
+
+type cases = map[string]func(*site)
+
+func runCases(t *testing.T, service program, concurrency int, lists ...cases) {
+	for _, list := range lists {
+		for name, play := range list {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				sandbox.LongExcept(t, "order and duplicates", "kill before the commit")
+				s := newSite(t, service)
+				s.concurrency = concurrency
+				s.aggregate = "order-1"
+				play(s)
+			})
+		}
+	}
+}
+
+// effectCases run in all three languages.
+func effectCases() cases {
+	return cases{
+		"order and duplicates":        orderAndDuplicates,
+		"attempts":                    attempts,
+		"dead letter comes again":     deadLetterComesAgain,
+		"commands of relay":           commandsOfRelay,
+		"kill before the commit":      killBeforeCommit,
+		"kill after the commit":       killAfterCommit,
+		"asynchronous commits":        asynchronousCommits,
+		"failover":                    failover,
+		"restart without the standby": restartWithoutStandby,
+		"two sources":                 twoSources,
+		"table without fingerprints":  tableWithoutFingerprints,
+		"retry of another stream":     retryOfAnotherStream,
+		"role without UPDATE":         roleWithoutUpdate,
+		"dropped inbox":               droppedInbox,
+	}
+}
+
+// guardCases are about effects, too, but Go has other rules for them, which package inbox tests.
+func guardCases() cases {
+	return cases{
+		"mistakes":                     mistakes,
+		"mistakes behind PgBouncer":    mistakesBehindPgBouncer,
+		"timeouts":                     timeouts,
+		"odd messages":                 oddMessages,
+		"unreadable header":            unreadableHeader,
+		"frozen replica":               frozenReplica,
+		"read-only database":           readOnlyDatabase,
+		"deleted consumer":             deletedConsumer,
+		"interrupted commit":           interruptedCommit,
+		"start time":                   func(s *site) { startTime(s, placed) },
+		"start time of two subjects":   func(s *site) { startTime(s, placed+" "+cancelled) },
+		"prune":                        pruneWaitsForARepairsCopy,
+		"slow commit":                  slowCommit,
+		"sessions behind a lock":       sessionsBehindALock,
+		"sessions without the standby": sessionsWithoutStandby,
+	}
+}
+
+// runtimeCases depend on the runtime's sockets and signals.
+func runtimeCases() cases {
+	return cases{
 		"stop":                       stopFinishesTheEvent,
 		"stop without servers":       stopWithoutServers,
-		"new subject":                newSubject,
-		"start time":                 func(s *site) { startTime(s, placed) },
-		"start time of two subjects": func(s *site) { startTime(s, placed+" "+cancelled) },
-		"wrong arguments":            wrongArguments,
-		"wrong tables":               wrongTables,
-		"wrong consumers":            wrongConsumers,
-		"table in a later schema":    tableInALaterSchema,
-		"registration":               registration,
-		"prune":                      pruneWaitsForARepairsCopy,
-		"prune too early":            pruneTooEarly,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			sandbox.LongExcept(t, "order and duplicates", "kill before the commit")
-			play(newSite(t, service))
-		})
+		"stop in silence":            stopInSilence,
+		"silent PostgreSQL":          silentPostgres,
+		"silent PostgreSQL with TLS": silentPostgresWithTLS,
+		"silence behind PgBouncer":   silenceBehindPgBouncer,
+		"silent NATS":                silentNATS,
+		"silent NATS with TLS":       silentNATSWithTLS,
+	}
+}
+
+// setupCases run only without concurrency.
+func setupCases() cases {
+	return cases{
+		"consumer of the manual":    consumerOfTheManual,
+		"default attempts":          defaultAttempts,
+		"hung replica":              hungReplica,
+		"new subject":               newSubject,
+		"wrong arguments":           wrongArguments,
+		"wrong tables":              wrongTables,
+		"wrong consumers":           wrongConsumers,
+		"table in a later schema":   tableInALaterSchema,
+		"registration":              registration,
+		"prune too early":           pruneTooEarly,
+		"on ready":                  func(s *site) { onReady(s) },
+		"on ready, async":           func(s *site) { onReady(s, "ASYNC=1") },
+		"URL's function":            func(s *site) { urlFunction(s) },
+		"URL's function, async":     func(s *site) { urlFunction(s, "ASYNC=1") },
+		"URL's function hangs":      urlFunctionHangs,
+		"log of a failure":          logOfAFailure,
+		"default drains the queues": defaultDrainsQueues,
+	}
+}
+
+// queueCases run only with concurrency.
+func queueCases() cases {
+	return cases{
+		"aggregates run at once":   aggregatesRunAtOnce,
+		"failing event":            failingEventKeepsItsRow,
+		"dependent aggregates":     dependentAggregates,
+		"failures stop the intake": failuresStopTheIntake,
+		"full queues":              fullQueues,
+		"retries come first":       retriesComeFirst,
+		"rows of another stream":   rowsOfAnotherStream,
+		"serializable role":        serializableRole,
+		"old snapshot":             oldSnapshot,
+		"wrong set-up":             wrongSetupForConcurrency,
 	}
 }

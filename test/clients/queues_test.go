@@ -1,0 +1,206 @@
+package clients
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/test/fixture"
+)
+
+// publishOf publishes an event of an aggregate, whose handler does what the behaviour says.
+func (s *site) publishOf(aggregate, id, behaviour string) {
+	s.T.Helper()
+	m := event(behaviour)
+	m.Header.Set(outbox.HeaderMsgID, id)
+	m.Header.Set(outbox.HeaderAggregateID, aggregate)
+	s.publishMsg(m)
+}
+
+// hold stores a row as a replica that has died would have left it. As in event, the id is also the behaviour.
+func (s *site) hold(stream, aggregate, id string) {
+	s.T.Helper()
+	s.Exec(`INSERT INTO inbox_held (consumer, stream, aggregate_id, event_id, stream_sequence, subject, headers, payload, due_at)
+		VALUES ('shipping', $1, $2, $3, 1, $4, jsonb_build_object('Nats-Msg-Id', ARRAY[$3]), $5, now() - interval '1 min')`,
+		stream, aggregate, id, placed, event(id).Data)
+}
+
+func aggregatesRunAtOnce(s *site) {
+	const odd = `o'b\ %s $1 `
+	s.impatientConsumer()
+	s.Exec(closeGate)
+	for i, aggregate := range []string{"a", odd, strings.Repeat("😀", 3000)} {
+		s.publishOf(aggregate, odd+strconv.Itoa(i), "waits at the gate")
+		s.publishOf(aggregate, fmt.Sprint("behind ", i), "works")
+	}
+	s.publish("passes")
+	replica := s.replica("TIMEOUT=3600", "SUBJECTS="+placed+" "+cancelled)
+	s.Await(`(SELECT count(*) ` + atTheGate + `) = 3 AND EXISTS (SELECT FROM effects)`)
+	s.expectRows(`SELECT id FROM effects`, "passes")
+	s.Exec(openGate)
+	s.awaitIdle()
+	s.expectRows(`SELECT count(*)::text FROM effects`, "7")
+	s.terminate(replica)
+	s.expectLines(replica, ready, 1)
+	s.expectLines(replica, "its filter lacks", 1)
+}
+
+func defaultDrainsQueues(s *site) {
+	s.Exec(inbox.DDL())
+	s.Exec(closeGate)
+	s.hold("OUTBOX", s.aggregate, "waits at the gate")
+	s.publish("behind")
+	s.publishOf("other", "passes", "works")
+	s.replica("TIMEOUT=3600")
+	s.replica("TIMEOUT=3600")
+	s.awaitAcks()
+	s.expectRows(`SELECT id FROM effects`, "passes")
+	s.expectRows(`SELECT event_id FROM inbox_held ORDER BY place`, "waits at the gate", "behind")
+	s.Exec(openGate)
+	s.Await(`NOT EXISTS (SELECT FROM inbox_held)`)
+	s.expectRows(`SELECT id FROM effects WHERE id <> 'passes' ORDER BY n`, "waits at the gate", "behind")
+}
+
+// The pause has the row's lock, so that idle loops do not use up the attempts. The alert needs an unchanged due_at.
+func failingEventKeepsItsRow(s *site) {
+	s.Exec(inbox.DDL())
+	s.hold("OUTBOX", s.aggregate, "fails")
+	const unchanged = `SELECT (due_at, loads)::text FROM inbox_held WHERE event_id = 'fails'`
+	before := s.Text(unchanged)
+	s.publish("behind")
+	s.publishOf("other", "passes", "works")
+	s.replica()
+	s.Await(`(SELECT max(attempts) FROM inbox_held) >= 3 AND EXISTS (SELECT FROM effects)`)
+	s.Await(`EXISTS (SELECT FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE datname = current_database()
+		AND locktype = 'advisory' AND state = 'idle in transaction' AND backend_xid IS NULL
+		AND state_change < now() - interval '0.5 s')`)
+	s.expectRows(unchanged, before)
+	s.expectRows(`SELECT id FROM effects`, "passes")
+}
+
+// More orders than loops fail until their customer exists, whose row is the last.
+func dependentAggregates(s *site) {
+	s.Exec(inbox.DDL())
+	s.Exec(`ALTER TABLE effects ADD UNIQUE (id), ADD customer text DEFAULT 'customer' REFERENCES effects (id)`)
+	for _, id := range append(fixture.EventIDs(1, 6), "customer") {
+		s.hold("OUTBOX", id, id)
+	}
+	s.replica("ATTEMPTS=1000000")
+	s.awaitIdle()
+	s.expectRows(`SELECT count(*)::text FROM effects`, "7")
+}
+
+// While a handler's dependency is down, the backlog stays in the stream, and does not turn into dead letters.
+func failuresStopTheIntake(s *site) {
+	for _, id := range fixture.EventIDs(1, 60) {
+		s.publishOf(id, id, "fails")
+	}
+	s.awaitLines(s.replica(), "an event failed", 30)
+	s.expectRows(`SELECT greatest(count(*), 12)::text FROM inbox_held`, "12")
+}
+
+func fullQueues(s *site) {
+	s.Exec(inbox.DDL())
+	for _, id := range append([]string{"fails"}, fixture.EventIDs(1, 999)...) {
+		s.hold("OUTBOX", "busy", id)
+	}
+	s.publish("stays in the stream")
+	s.replica()
+	s.Await(`(SELECT max(attempts) FROM inbox_held) >= 3`)
+	s.expectRows(`SELECT id FROM effects`)
+	s.Exec(`DELETE FROM inbox_held`)
+	s.expectEffects("stays in the stream")
+}
+
+func retriesComeFirst(s *site) {
+	s.Exec(inbox.DDL())
+	ids := fixture.EventIDs(1, 30)
+	for _, id := range ids[:20] {
+		s.requestRetry("OUTBOX", placed, id)
+	}
+	s.publish(ids[20:]...)
+	s.replica("WORK_MS=20")
+	s.expectEffects(ids...)
+}
+
+func rowsOfAnotherStream(s *site) {
+	s.Exec(inbox.DDL())
+	s.hold("RETURNS", s.aggregate, "foreign")
+	s.publish("own")
+	s.replica()
+	s.expectEffects("own")
+	s.expectRows(`SELECT event_id FROM inbox_held`, "foreign")
+}
+
+// The handlers have the role's level, and the queues fail none of them.
+func serializableRole(s *site) {
+	s.Exec(`ALTER TABLE effects ADD level text DEFAULT current_setting('transaction_isolation');
+		ALTER DATABASE ` + fixture.Ident(s.Conn.Config().Database) + ` SET default_transaction_isolation = serializable`)
+	for i, id := range fixture.EventIDs(1, 100) {
+		s.publishOf(strconv.Itoa(i%7), id, "works")
+	}
+	replica := s.replica("ATTEMPTS=1", "WORK_MS=5")
+	s.awaitIdle()
+	s.expectRows(`SELECT count(*)::text FROM effects WHERE level = 'serializable'`, "100")
+	s.expectLines(replica, "could not serialize", 0)
+}
+
+// Under an old snapshot, as during pg_dump, the deleted rows stay, and an event must not read them all.
+func oldSnapshot(s *site) {
+	const deadRows = 60_000
+	perEvent := s.buffersUnderOldSnapshot(deadRows, 200)
+	pages, err := strconv.Atoi(s.Text(`pg_relation_size('inbox_held') / 8192`))
+	s.Must(err)
+	if perEvent > pages/2 {
+		s.T.Errorf("an event reads %d buffers of a table with %d pages", perEvent, pages)
+	}
+}
+
+// buffersUnderOldSnapshot returns the buffers of inbox_held and its indexes that an event takes, searches included.
+func (s *site) buffersUnderOldSnapshot(deadRows, events int) int {
+	s.Exec(inbox.DDL())
+	s.Exec(`ALTER TABLE inbox_held SET (autovacuum_enabled = off)`)
+	_, err := sandbox.Connect(s.T, s.Database).Exec(s.T.Context(), `BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1`)
+	s.Must(err)
+	// A session has reported its statistics when it has ended.
+	buffers := func() int {
+		s.Await(`NOT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'measured')`)
+		n, err := strconv.Atoi(s.Text(`SELECT heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit
+			FROM pg_statio_user_tables WHERE relname = 'inbox_held'`))
+		s.Must(err)
+		return n
+	}
+	past := sandbox.Connect(s.T, s.Database)
+	_, err = past.Exec(s.T.Context(), fmt.Sprintf(`SET application_name = measured; BEGIN;
+		INSERT INTO inbox_held (consumer, stream, aggregate_id, event_id, stream_sequence, subject, headers, payload)
+		SELECT 'shipping', 'OUTBOX', md5((i / 4)::text), md5(i::text), i, 'x', '{}', '' FROM generate_series(1, %d) i;
+		COMMIT; BEGIN; DELETE FROM inbox_held; COMMIT; ANALYZE inbox_held`, deadRows))
+	s.Must(err)
+	s.Must(past.Close(s.T.Context()))
+	before := buffers()
+	for i, id := range fixture.EventIDs(1, events) {
+		s.publishOf(strconv.Itoa(i/4), id, "works")
+	}
+	replica := s.replica("PGAPPNAME=measured")
+	s.Await(`(SELECT count(*) FROM effects) = $1`, events)
+	s.terminate(replica)
+	perEvent := (buffers() - before) / events
+	s.T.Logf("%d buffers for an event beside %d dead rows", perEvent, deadRows)
+	return perEvent
+}
+
+func wrongSetupForConcurrency(s *site) {
+	s.publish("waiting")
+	role, login := s.narrowRole()
+	s.Exec(`REVOKE DELETE ON inbox_held FROM ` + role)
+	s.expectRefusal("DELETE on the table inbox_held", login)
+	s.Must(s.JS.DeleteConsumer(s.T.Context(), "OUTBOX", "shipping"))
+	_, err := s.JS.CreateConsumer(s.T.Context(), "OUTBOX", jetstream.ConsumerConfig{Durable: "shipping", MaxAckPending: 2})
+	s.Must(err)
+	s.expectRefusal("max_ack_pending")
+}
