@@ -8,6 +8,20 @@ updates:
     commit-message: {prefix: deps}
     groups:
       go: {patterns: ["*"]}
+  - package-ecosystem: pip
+    directory: /.ci/packages
+    schedule: {interval: weekly}
+    commit-message: {prefix: deps}
+    groups:
+      python: {patterns: ["*"]}
+  # One pull request, because the tarball must be built with the compiler of its tests.
+  - package-ecosystem: npm
+    directories: [/.ci/packages, /.ci/bun, /clients/typescript]
+    versioning-strategy: increase-if-necessary
+    schedule: {interval: weekly}
+    commit-message: {prefix: deps}
+    groups:
+      npm: {patterns: ["*"]}
   # The Dockerfile has the only pin of Go: the workflows read it from there.
   - package-ecosystem: docker
     directory: /

@@ -37,11 +37,11 @@ jobs:
         with:
           fetch-depth: 0 # .ci/api and TestUpgrade build the releases
       - uses: ./.github/actions/go
-      # The tools that .ci/run builds, kept for as long as their versions, which stand in that file, stay the same.
+      # The tools that .ci/run builds, kept for as long as their versions, which stand in these files, stay the same.
       - uses: actions/cache@55cc8345863c7cc4c66a329aec7e433d2d1c52a9 # v6.1.0
         with:
           path: ~/.cache/relay-ci
-          key: relay-ci-${{ matrix.part }}-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('.ci/run') }}
+          key: relay-ci-${{ matrix.part }}-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('.ci/run', '.ci/packages/*', '.ci/bun/*') }}
       - run: bash .ci/run ${{ matrix.part }}
 
   # Users may build with the oldest Go that go.mod allows.

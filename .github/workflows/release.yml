@@ -22,7 +22,25 @@ jobs:
       contents: read
     uses: ./.github/workflows/ci.yml
 
+  # This build runs code from PyPI and npm that no checksum pins, so its job may neither sign nor publish.
+  clients:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - run: sh clients/build.sh
+      - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
+        with:
+          name: clients
+          path: clients/dist
+          if-no-files-found: error
+
   snapshot:
+    needs: clients
     if: github.ref_type != 'tag'
     runs-on: ubuntu-24.04
     timeout-minutes: 180
@@ -36,7 +54,10 @@ jobs:
       - uses: ./.github/actions/go
         with:
           cache: "false"
-      - run: sh clients/build.sh
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: clients
+          path: clients/dist
       - run: go run "$GORELEASER" release --snapshot --skip=sbom,sign
       - run: dist/relay_linux_amd64_v1/relay version | grep SNAPSHOT
       - run: for archive in dist/*.tar.gz; do tar -tzf "$archive" LICENSE THIRD_PARTY_NOTICES; done
@@ -44,7 +65,7 @@ jobs:
       - run: docker buildx create --use && docker buildx build --platform linux/amd64,linux/arm64 .
 
   publish:
-    needs: ci
+    needs: [ci, clients]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     permissions:
@@ -60,7 +81,10 @@ jobs:
         with:
           cache: "false"
       - run: go install "$GORELEASER" && go install "$SYFT" && go install "$COSIGN"
-      - run: sh clients/build.sh
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: clients
+          path: clients/dist
       # Before the release, which names the image.
       - name: image
         env:
