@@ -26,7 +26,7 @@ archives:
       - {src: "examples/*/**", info: {mtime: "{{ .CommitDate }}"}} # the manual links to them
       - {src: "clients/python/{LICENSE,README.md,pyproject.toml}", info: {mtime: "{{ .CommitDate }}"}}
       - {src: "clients/python/src/relay_inbox/*.{py,sql,typed}", info: {mtime: "{{ .CommitDate }}"}}
-      - {src: "clients/typescript/{LICENSE,README.md,inbox.sql,package.json,tsconfig.json}", info: {mtime: "{{ .CommitDate }}"}}
+      - {src: "clients/typescript/{LICENSE,README.md,package.json,tsconfig.json,tsconfig.esm.json}", info: {mtime: "{{ .CommitDate }}"}}
       - {src: "clients/typescript/src/*.ts", info: {mtime: "{{ .CommitDate }}"}}
 
 checksum:

@@ -3,15 +3,14 @@
 //
 //     DATABASE_URL=postgres://... NATS_URL=nats://... node shipping_drizzle.mts
 
-import { drizzle, type NodePgClient } from "drizzle-orm/node-postgres";
+import { drizzle } from "drizzle-orm/node-postgres";
 import { pgTable, uuid } from "drizzle-orm/pg-core";
-import { type Handler, serve } from "relay-inbox";
+import { type Handler, poolOn, serve } from "relay-inbox";
 
 const shipments = pgTable("shipments", { orderId: uuid("order_id") });
 
 const ship: Handler = async (tx, message) => {
-  // Drizzle calls only the client's query. Do not use db.transaction: it sends COMMIT, which fails the attempt.
-  const db = drizzle({ client: tx as NodePgClient });
+  const db = drizzle({ client: poolOn(tx) });
   // Without await, Drizzle sends nothing, and the event would be acked with no effect.
   await db.insert(shipments).values({ orderId: message.json<{ id: string }>().id });
 };

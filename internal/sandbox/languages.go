@@ -11,6 +11,7 @@ import (
 const (
 	PythonEnv      = "RELAY_TEST_PYTHON"
 	NodeModulesEnv = "RELAY_TEST_NODE_MODULES"
+	RuntimesEnv    = "RELAY_TEST_RUNTIMES"
 )
 
 // clientsFolder has relay's packages in other languages, seen from a package such as test/clients.
@@ -24,6 +25,16 @@ func Python(t testing.TB) string {
 		t.Skipf("no packages for Python (%s names an interpreter that has them; .ci/run makes one)", PythonEnv)
 	}
 	return interpreter
+}
+
+// Runtimes returns further interpreters, whose files are named python3, node or bun. Without any it skips the test.
+func Runtimes(t testing.TB) []string {
+	t.Helper()
+	interpreters := filepath.SplitList(os.Getenv(RuntimesEnv))
+	if len(interpreters) == 0 {
+		t.Skipf("no further interpreters (%s lists them as in PATH; a full run of .ci/run installs them)", RuntimesEnv)
+	}
+	return interpreters
 }
 
 // CopyPython copies files into a new folder, which it returns. They can import relay_inbox there.
@@ -67,35 +78,45 @@ func CopyTypeScriptClient(t testing.TB, to string) {
 	if err := os.CopyFS(filepath.Join(to, "src"), os.DirFS(from+"src")); err != nil {
 		t.Fatal(err)
 	}
-	copyFiles(t, to, from+"package.json", from+"tsconfig.json", from+"inbox.sql", from+"LICENSE", from+"README.md")
+	copyFiles(t, to, from+"package.json", from+"tsconfig.json", from+"tsconfig.esm.json", from+"LICENSE", from+"README.md")
 }
 
 // CompileTypeScript copies files into a new folder, which it returns, and checks the types of the .mts files among them.
 // The compiler also makes .mjs files of them, for a Node.js that does not run TypeScript yet, and refuses what a newer one
-// could not run as it is. They can import relay-inbox. Without the packages it skips the test.
+// could not run as it is. They can import relay-inbox, and the client of a .prisma file among the files.
+// Without the packages it skips the test.
 func CompileTypeScript(t testing.TB, files ...string) string {
 	t.Helper()
 	dir := NodeFolder(t)
 	client := filepath.Join(dir, "node_modules", "relay-inbox")
 	CopyTypeScriptClient(t, client)
-	runTSC(t, client)
+	runTool(t, client, "tsc")
+	runTool(t, client, "tsc", "--project", "tsconfig.esm.json")
 	copyFiles(t, dir, files...)
-	args := []string{"--strict", "--skipLibCheck", "--module", "nodenext", "--erasableSyntaxOnly", "--verbatimModuleSyntax"}
+	args := []string{
+		"--strict", "--skipLibCheck", "--module", "nodenext", "--erasableSyntaxOnly", "--verbatimModuleSyntax",
+		"--rewriteRelativeImportExtensions",
+	}
 	for _, file := range files {
-		if filepath.Ext(file) == ".mts" {
+		switch filepath.Ext(file) {
+		case ".mts":
 			args = append(args, filepath.Base(file))
+		case ".prisma":
+			runTool(t, dir, "prisma", "generate", "--schema", filepath.Base(file))
 		}
 	}
-	runTSC(t, dir, args...)
+	runTool(t, dir, "tsc", args...)
 	return dir
 }
 
-func runTSC(t testing.TB, dir string, args ...string) {
+func runTool(t testing.TB, dir, name string, args ...string) {
 	t.Helper()
-	compiler := exec.CommandContext(t.Context(), filepath.Join(NodeModules(t), ".bin", "tsc"), args...)
-	compiler.Dir = dir
-	if out, err := compiler.CombinedOutput(); err != nil {
-		t.Fatalf("tsc: %v\n%s", err, out)
+	tool := exec.CommandContext(t.Context(), filepath.Join(NodeModules(t), ".bin", name), args...)
+	tool.Dir = dir
+	// Prisma would report its use, and download an engine that only its migrations need.
+	tool.Env = append(tool.Environ(), "CHECKPOINT_DISABLE=1", "PRISMA_SCHEMA_ENGINE_BINARY=/usr/bin/true")
+	if out, err := tool.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", name, err, out)
 	}
 }
 

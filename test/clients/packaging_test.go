@@ -30,10 +30,12 @@ func read(t testing.TB, path string) string {
 
 func TestPackagesHaveRelaysTablesLicenceAndVersion(t *testing.T) {
 	t.Parallel()
-	for _, file := range []string{"python/src/relay_inbox/inbox.sql", "typescript/inbox.sql"} {
-		if strings.TrimSpace(read(t, root+"clients/"+file)) != strings.TrimSpace(inbox.DDL()) {
-			t.Errorf("the tables differ: go run . outbox ddl --inbox > clients/%s", file)
-		}
+	ddl := strings.TrimSpace(inbox.DDL())
+	if strings.TrimSpace(read(t, root+"clients/python/src/relay_inbox/inbox.sql")) != ddl {
+		t.Error("the tables differ: go run . outbox ddl --inbox > clients/python/src/relay_inbox/inbox.sql")
+	}
+	if !strings.Contains(read(t, root+"clients/typescript/src/ddl.ts"), "String.raw`\n"+ddl+"\n`") {
+		t.Error("the tables differ: paste the output of go run . outbox ddl --inbox into clients/typescript/src/ddl.ts")
 	}
 	version := regexp.MustCompile(`(?m)^## ([0-9.]+)`).FindStringSubmatch(read(t, root+"CHANGELOG.md"))[1]
 	harness.Says(t, "pyproject.toml", read(t, root+"clients/python/pyproject.toml"), `version = "`+version+`"`)
@@ -48,8 +50,12 @@ func TestPackagesHaveRelaysTablesLicenceAndVersion(t *testing.T) {
 // saveBlock writes a program of docs/python-typescript.md to a file.
 func saveBlock(t *testing.T, words, path string) {
 	t.Helper()
-	block := reference.BlockWith(t, reference.ManualPage(t, "python-typescript.md"), words)
-	if err := os.WriteFile(path, []byte(block), 0o600); err != nil {
+	save(t, path, reference.BlockWith(t, reference.ManualPage(t, "python-typescript.md"), words))
+}
+
+func save(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -65,40 +71,36 @@ func TestManualsProgramRunsOnTheWheel(t *testing.T) {
 	read(t, filepath.Join(dir, "relay_inbox", "py.typed"))
 	script := filepath.Join(dir, "shipping.py")
 	saveBlock(t, "from relay_inbox import", script)
-	shipsOnce(t, program{interpreter, script})
+	shipsOnce(newSite(t, program{interpreter: interpreter, script: script}))
 }
 
 func TestManualsProgramRunsOnTheTarball(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
+	dir := installTarball(t)
+	saveBlock(t, `from "relay-inbox"`, filepath.Join(dir, "shipping.mts"))
+	nodeTool(t, dir, "tsc", "--module", "nodenext", "shipping.mts")
+	shipsOnce(newSite(t, program{interpreter: "node", script: filepath.Join(dir, "shipping.mjs")}))
+}
+
+// installTarball returns a new folder that has the package as npm packs it.
+func installTarball(t *testing.T) string {
+	t.Helper()
 	source := sandbox.NodeFolder(t)
 	sandbox.CopyTypeScriptClient(t, source)
 	dir := sandbox.NodeFolder(t)
 	harness.Execute(t, dir, "npm", "pack", "--offline", "--no-update-notifier", source)
-	saveBlock(t, `from "relay-inbox"`, filepath.Join(dir, "shipping.mts"))
-	harness.Execute(t, dir, "sh", "-ec", `tar -xzf relay-inbox-*.tgz; mkdir node_modules; mv package node_modules/relay-inbox
-		../node_modules/.bin/tsc --module nodenext shipping.mts`)
-	shipsOnce(t, program{"node", filepath.Join(dir, "shipping.mjs")})
+	harness.Execute(t, dir, "sh", "-ec", `tar -xzf relay-inbox-*.tgz; mkdir node_modules; mv package node_modules/relay-inbox`)
+	return dir
 }
 
-func TestSQLAlchemy(t *testing.T) {
-	t.Parallel()
-	sandbox.Long(t)
-	shipsOnce(t, python(t, root+"examples/integrations/shipping_sqlalchemy.py"))
-}
-
-func TestDrizzle(t *testing.T) {
-	t.Parallel()
-	sandbox.Long(t)
-	shipsOnce(t, typescript(t, root+"examples/integrations/shipping_drizzle.mts"))
-}
+const createShipments = `CREATE TABLE shipments (order_id uuid, n serial)`
 
 // shipsOnce lets the commit of an event's claim fail once. A write outside that transaction would then happen twice.
-func shipsOnce(t *testing.T, service program) {
-	t.Helper()
-	s := newSite(t, service)
-	s.Exec(`CREATE TABLE shipments (order_id uuid, n serial)`)
-	s.replica()
+func shipsOnce(s *site, env ...string) {
+	s.T.Helper()
+	s.Exec(createShipments)
+	s.replica(env...)
 	s.awaitIdle()
 	s.Exec(`CREATE SEQUENCE commits;
 		CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN ASSERT nextval('commits') <> 2; RETURN NULL; END$$;

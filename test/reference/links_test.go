@@ -33,7 +33,7 @@ func TestLinksWorkInTheArchive(t *testing.T) {
 		"{LICENSE,README.md,CHANGELOG.md,CONTRIBUTING.md,SECURITY.md}", "dist/notices/{{ .Os }}_{{ .Arch }}/THIRD_PARTY_NOTICES",
 		"docs/**.{md,png,svg}", "deploy/*/**", "examples/*/**",
 		"clients/python/{LICENSE,README.md,pyproject.toml}", "clients/python/src/relay_inbox/*.{py,sql,typed}",
-		"clients/typescript/{LICENSE,README.md,inbox.sql,package.json,tsconfig.json}", "clients/typescript/src/*.ts",
+		"clients/typescript/{LICENSE,README.md,package.json,tsconfig.json,tsconfig.esm.json}", "clients/typescript/src/*.ts",
 	}
 	if !slices.Equal(sources, want) {
 		t.Fatalf("the archive has %v: adapt shipped", sources)

@@ -180,10 +180,16 @@ async def _refuse(attempt: _Attempt) -> None:
 async def call_handler(tx: Connection, handler: Handler, message: Message, timeout: float) -> None:
     """Return if the transaction may commit. Otherwise close the connection, and raise AttemptError or an outage."""
     attempt = _Attempt(message.id)
+    late = AttemptError(f"the handler has exceeded its timeout of {timeout:g} s")
 
     async def call() -> None:
         _current.set(attempt)
-        if inspect.iscoroutine(await handler(tx, message)):
+        try:
+            result = await handler(tx, message)
+        except asyncio.CancelledError as cancellation:
+            late.__cause__ = cancellation  # its traceback shows where the handler was waiting
+            raise
+        if inspect.iscoroutine(result):
             attempt.unfinished += 1
 
     deadline = time.monotonic() + timeout
@@ -197,7 +203,7 @@ async def call_handler(tx: Connection, handler: Handler, message: Message, timeo
         # A handler that blocks the event loop is done by now. If it has outlasted the idle timeout, its connection is
         # broken, which must not pass for an outage.
         if not task.done() or time.monotonic() > deadline:
-            raise AttemptError(f"the handler has exceeded its timeout of {timeout:g} s")
+            raise late
         _judge(tx, attempt, task)
     except BaseException:
         running = {task, attempt.waiting or task}

@@ -1,0 +1,61 @@
+"""A consumer inside FastAPI, with probes. It needs fastapi, uvicorn, and the packages of shipping_sqlalchemy.py.
+
+DATABASE_URL=postgres://... NATS_URL=nats://... uvicorn shipping_fastapi:app
+"""
+
+import asyncio
+import logging
+import os
+import signal
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import uvicorn
+from fastapi import FastAPI, Response
+from relay_inbox import serve
+
+from shipping_sqlalchemy import ship
+
+logging.basicConfig(level=logging.INFO)
+ready = asyncio.Event()
+
+
+async def consume(stop: asyncio.Event) -> None:
+    try:
+        await serve(
+            name="shipping",
+            database_url=os.environ["DATABASE_URL"],
+            nats_url=os.environ["NATS_URL"],
+            handlers={"outbox.order.placed": ship},
+            on_ready=ready.set,
+            stop=stop,
+        )
+    except Exception:
+        signal.raise_signal(signal.SIGTERM)  # the web server must not outlive the consumer
+        raise
+
+
+@asynccontextmanager
+async def lifespan(_: FastAPI) -> AsyncIterator[None]:
+    stop = asyncio.Event()
+    consumer = asyncio.create_task(consume(stop))
+    yield
+    stop.set()
+    await consumer
+
+
+app = FastAPI(lifespan=lifespan)
+
+
+@app.get("/readyz")
+async def readiness() -> Response:
+    return Response(status_code=200 if ready.is_set() else 503)
+
+
+@app.get("/livez")
+async def liveness() -> Response:
+    return Response()
+
+
+if __name__ == "__main__":
+    uvicorn.run(app, host=os.environ.get("HOST", "127.0.0.1"), port=int(os.environ.get("PORT", "8000")))

@@ -1,0 +1,88 @@
+package clients
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/test/harness"
+)
+
+func TestInAPythonApplication(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	service := python(t, "testdata/application.py")
+	onSite(t, "first cause", service, func(s *site) { firstCause(s, ", in divide") })
+	onSite(t, "line of a timeout", service, func(s *site) {
+		replica := s.replica(`OPTIONS={"timeout": 1}`)
+		s.expectOutcomes(outcomes{"hangs": "exceeded its timeout"})
+		s.awaitLog(replica, ", in play")
+	})
+	onSite(t, "instrumentation", service, func(s *site) {
+		replica := s.replica()
+		s.expectOutcomes(outcomes{
+			"forgets an await":          "await each of them",
+			"forgets the await of many": "await each of them",
+			"calls commit":              "ProgrammingError",
+			"calls rollback":            "ProgrammingError",
+			"sets a row factory":        takesEffect,
+			"uses the row factory":      takesEffect,
+		})
+		s.awaitLines(replica, 6, "span INSERT True")
+	})
+}
+
+func TestInATypeScriptApplication(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	service := typescript(t, "testdata/application.mts")
+	onSite(t, "first cause", service, func(s *site) {
+		firstCause(s, "at divide (")
+		s.expectOutcomes(outcomes{"commits through Drizzle": "must not commit"})
+	})
+	onSite(t, "listener for rejections", service, func(s *site) {
+		s.replica()
+		s.expectOutcomes(outcomes{"forgets an await": "await each of them", "works": takesEffect})
+	})
+	onSite(t, "long integers", service, func(s *site) { longIntegers(s) })
+	onSite(t, "long integers four at once", service, func(s *site) { longIntegers(s, fourAtOnce) })
+}
+
+// The log has the frame of the failed statement, and no later error takes the first one out of the reason.
+func firstCause(s *site, frame string) {
+	const cause = "division by zero"
+	replica := s.replica()
+	s.expectOutcomes(outcomes{"fails": cause, "catches the error": cause})
+	s.awaitLines(replica, 2, frame)
+	s.expectOutcomes(outcomes{"hides the error": cause, "wraps the error": cause})
+}
+
+// Only a rounded integer gets the warning, and only the first. The manual's way gives the exact value.
+func longIntegers(s *site, env ...string) {
+	for _, e := range [][2]string{
+		{"string", `{"note": "\" 741852963074185201 \\", "id": "741852963074185201"}`},
+		{"exact", `{"id": 9007199254740991, "more": [1000000000000000000, 0.12345678901234567891, 1e30]}`},
+		{"first", `{"id": -9007199254740993}`},
+		{"second", `{"id": 741852963074185202}`},
+		{"fails", `{}`},
+	} {
+		m := event(e[0])
+		m.Header.Set(outbox.HeaderAggregateID, "one")
+		m.Data = []byte(e[1])
+		s.publishMsg(m)
+	}
+	replica := s.replica(env...)
+	s.awaitLog(replica, "is a dead letter")
+	s.awaitLog(replica, `has rounded an integer of event "first"`)
+	s.awaitLines(replica, 1, "has rounded")
+	s.expectRows(`SELECT seen FROM effects ORDER BY n`,
+		"741852963074185201", "9007199254740991", "-9007199254740993", "741852963074185202")
+}
+
+func (s *site) awaitLines(replica *sandbox.Process, want int, text string) {
+	s.T.Helper()
+	sandbox.WaitFor(s.T, harness.Limit, fmt.Sprintf("%d lines of the log have %q", want, text), func() (bool, error) {
+		return harness.Lines(replica.Tail(), text) == want, nil
+	})
+}

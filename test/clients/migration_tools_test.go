@@ -1,0 +1,76 @@
+package clients
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+	"github.com/relay/relay/test/reference"
+)
+
+const inboxFirst = "&options=-csearch_path%3Dinbox,public"
+
+func frameworksBlock(t *testing.T, words string) string {
+	t.Helper()
+	return reference.BlockWith(t, reference.ManualPage(t, frameworksPage), words)
+}
+
+// alembicDropsTheInbox generates a migration from no models, with the page's filter or none, and with further options.
+func alembicDropsTheInbox(s *site, url, options string) bool {
+	script := frameworksBlock(s.T, "def include_name") + `
+import sys
+from alembic.autogenerate import produce_migrations, render_python_code
+from alembic.migration import MigrationContext
+from sqlalchemy import MetaData, create_engine
+
+with create_engine("postgresql+psycopg:" + sys.argv[1].partition(":")[2]).connect() as connection:
+    context = MigrationContext.configure(connection, opts=dict(` + options + `))
+    print(render_python_code(produce_migrations(context, MetaData()).upgrade_ops))`
+	migration := harness.Execute(s.T, s.T.TempDir(), s.service.interpreter, "-c", script, url)
+	harness.Says(s.T, "the migration", migration, "drop_table('effects'")
+	return strings.Contains(migration, "processed_events") || strings.Contains(migration, "inbox")
+}
+
+func TestAlembicLeavesTheInbox(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newSite(t, python(t, "testdata/service.py"))
+	s.Exec(`CREATE SCHEMA inbox`)
+	s.publish("first")
+	s.replica("DATABASE_URL=" + s.Database + inboxFirst)
+	s.expectEffects("first")
+	if alembicDropsTheInbox(s, s.Database, "") {
+		t.Error("a schema of its own does not protect the inbox")
+	}
+	if !alembicDropsTheInbox(s, s.Database+inboxFirst, "") {
+		t.Error("the page warns needlessly of giving Alembic the service's URL")
+	}
+	s.Exec(inbox.DDL()) // a second inbox, in public
+	if alembicDropsTheInbox(s, s.Database+inboxFirst, "include_name=include_name, include_schemas=True") {
+		t.Error("the page's filter does not protect the inbox")
+	}
+}
+
+// The inbox begins in public, and moves under the running service.
+func TestDrizzleKitLeavesTheInbox(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newSite(t, typescript(t, "testdata/service.mts"))
+	s.publish("first")
+	s.replica("DATABASE_URL=" + s.Database + inboxFirst)
+	s.expectEffects("first")
+	s.Exec(frameworksBlock(t, "SET SCHEMA inbox"))
+	s.expectRows(`SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1`, "deferred", "effects", "members")
+
+	dir := sandbox.NodeFolder(t)
+	save(t, filepath.Join(dir, "drizzle.config.ts"), frameworksBlock(t, "schemaFilter"))
+	save(t, filepath.Join(dir, "schema.ts"), `import { pgTable, serial, text } from "drizzle-orm/pg-core";
+		export const effects = pgTable("effects", { n: serial(), id: text(), seen: text() });`)
+	harness.Execute(t, dir, "env", "MIGRATION_URL="+s.Database, "../node_modules/.bin/drizzle-kit", "push", "--force")
+	s.expectRows(`SELECT tablename FROM pg_tables WHERE schemaname = 'public'`, "effects")
+	s.publish("first", "second")
+	s.expectEffects("first", "second")
+}

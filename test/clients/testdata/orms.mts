@@ -1,0 +1,145 @@
+// Handlers that write through the ORM which the variable ORM names. Each event says what its handler does, as in orms.py.
+
+import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
+import { PrismaPg } from "@prisma/adapter-pg";
+import { eq } from "drizzle-orm";
+import { drizzle, type NodePgDatabase } from "drizzle-orm/node-postgres";
+import { pgTable, text } from "drizzle-orm/pg-core";
+import { Kysely, PostgresDialect } from "kysely";
+import pg from "pg";
+import { type Handler, poolOn, serve, type Transaction } from "relay-inbox";
+import { PrismaClient } from "./orms-client/client.mts";
+
+const { env } = process;
+
+type Level = "read committed" | "serializable";
+
+/** The effects of one event. PostgreSQL refuses to write "refused". */
+interface Effects {
+  write(seen: string): Promise<unknown>;
+  read(): Promise<unknown[]>;
+  transaction(work: (inner: Effects) => Promise<unknown>, level?: Level): Promise<unknown>;
+}
+
+function inPrisma(db: PrismaClient, id: string): Effects {
+  const levels = { "read committed": "ReadCommitted", serializable: "Serializable" } as const;
+  return {
+    write: async (seen) => await db.effect.create({ data: { id, seen } }),
+    read: () => db.effect.findMany({ where: { id } }),
+    transaction: (work, level) =>
+      db.$transaction((inner) => work(inPrisma(inner as PrismaClient, id)), { isolationLevel: level && levels[level] }),
+  };
+}
+
+function inDrizzle(db: NodePgDatabase, id: string): Effects {
+  const effects = pgTable("effects", { id: text(), seen: text() });
+  return {
+    write: async (seen) => await db.insert(effects).values({ id, seen }),
+    read: () => db.select().from(effects).where(eq(effects.id, id)),
+    transaction: (work, level) => db.transaction((inner) => work(inDrizzle(inner, id)), level && { isolationLevel: level }),
+  };
+}
+
+function inKysely(db: Kysely<{ effects: { id: string; seen: string } }>, id: string): Effects {
+  return {
+    write: (seen) => db.insertInto("effects").values({ id, seen }).execute(),
+    read: () => db.selectFrom("effects").selectAll().where("id", "=", id).execute(),
+    transaction: (work, level) => {
+      const builder = level ? db.transaction().setIsolationLevel(level) : db.transaction();
+      return builder.execute((inner) => work(inKysely(inner, id)));
+    },
+  };
+}
+
+const ignore = (): void => {};
+
+async function writeAndFail(db: Effects, meanwhile: () => Promise<unknown>): Promise<void> {
+  await db.transaction(async (inner) => {
+    await inner.write("undone");
+    await meanwhile();
+    await inner.write("refused");
+  });
+}
+
+let token: Promise<void> | undefined;
+
+/** Lets the concurrent handlers go on in one tick, as a cached login does. */
+function sharedToken(): Promise<void> {
+  token ??= sleep(50).then(() => {
+    token = undefined;
+  });
+  return token;
+}
+
+async function play(db: Effects, tx: Transaction, id: string): Promise<unknown> {
+  const commit = (level?: Level): Promise<unknown> => db.transaction((inner) => inner.write("kept"), level);
+  switch (id) {
+    case "commits":
+      return commit();
+    case "commits and fails":
+      await commit();
+      return await db.write("refused");
+    case "commits after a rollback":
+      await writeAndFail(db, () => sleep(0)).catch(ignore);
+      return commit();
+    case "commits beside a rollback":
+      return Promise.all([writeAndFail(db, () => sleep(50)).catch(ignore), commit()]);
+    case "commits beside an uncaught failure":
+      return Promise.all([writeAndFail(db, () => sleep(50)), commit()]);
+    case "commits in a savepoint that rolls back":
+      await tx.query("SAVEPOINT own");
+      await commit();
+      return tx.query("ROLLBACK TO own");
+    case "writes beside a rollback":
+      return writeAndFail(db, () => db.write("kept")).catch(ignore);
+    case "uses tx beside a rollback":
+      return writeAndFail(db, () => tx.query("INSERT INTO effects (id, seen) VALUES ($1, 'kept')", [id])).catch(ignore);
+    case "catches an error in a transaction":
+      return db.transaction((inner) => inner.write("refused").catch(ignore));
+    case "leaves a transaction open":
+      return new Promise((written) => {
+        void db.transaction((inner) =>
+          inner
+            .write("half")
+            .then(written)
+            .then(() => new Promise(ignore)),
+        );
+      });
+    case "asks for another level":
+      return commit("serializable").catch(ignore);
+    case "asks for the same level":
+      return commit("read committed");
+    case "uses the outer client":
+      return db.transaction(() => db.write("kept"));
+    case "begins on the outer client":
+      return db.transaction(() => commit());
+    default:
+      await commit();
+      await tx.query("SELECT pg_advisory_xact_lock_shared(1)");
+      await sharedToken();
+      assert.equal((await db.read()).length, 1);
+  }
+}
+
+const handle: Handler = async (tx, { id }) => {
+  const pool = poolOn(tx);
+  assert.equal(pool instanceof pg.Pool, !env.SECOND_PG);
+  if (env.ORM === "Drizzle") return play(inDrizzle(drizzle({ client: pool }), id), tx, id);
+  if (env.ORM === "Kysely") return play(inKysely(new Kysely({ dialect: new PostgresDialect({ pool }) }), id), tx, id);
+  const prisma = new PrismaClient({ adapter: new PrismaPg(pool), transactionOptions: { maxWait: 60_000, timeout: 60_000 } });
+  try {
+    return await play(inPrisma(prisma, id), tx, id);
+  } finally {
+    prisma.$disconnect().catch(console.error);
+  }
+};
+
+void serve({
+  name: "shipping",
+  databaseUrl: env.DATABASE_URL ?? "",
+  natsUrl: env.NATS_URL ?? "",
+  handlers: { "outbox.order.placed": handle },
+  attempts: 1,
+  ...JSON.parse(env.OPTIONS ?? "{}"),
+});
