@@ -1,7 +1,6 @@
 package clients
 
 import (
-	"fmt"
 	"testing"
 
 	"github.com/relay/relay/internal/sandbox"
@@ -19,6 +18,11 @@ func TestInAPythonApplication(t *testing.T) {
 		s.expectOutcomes(outcomes{"hangs": "exceeded its timeout"})
 		s.awaitLog(replica, ", in play")
 	})
+	onSite(t, "open blocks", service, func(s *site) {
+		s.replica()
+		s.expectOutcomes(outcomes{"ends its blocks": takesEffect, "leaves a savepoint open": "await each of them"})
+		s.expectOutcomes(outcomes{"leaves a pipeline open": "a pipeline"})
+	})
 	onSite(t, "instrumentation", service, func(s *site) {
 		replica := s.replica()
 		s.expectOutcomes(outcomes{
@@ -29,7 +33,7 @@ func TestInAPythonApplication(t *testing.T) {
 			"sets a row factory":        takesEffect,
 			"uses the row factory":      takesEffect,
 		})
-		s.awaitLines(replica, 6, "span INSERT True")
+		s.awaitLines(replica, "span INSERT True", 6)
 	})
 }
 
@@ -54,7 +58,7 @@ func firstCause(s *site, frame string) {
 	const cause = "division by zero"
 	replica := s.replica()
 	s.expectOutcomes(outcomes{"fails": cause, "catches the error": cause})
-	s.awaitLines(replica, 2, frame)
+	s.awaitLines(replica, frame, 2)
 	s.expectOutcomes(outcomes{"hides the error": cause, "wraps the error": cause})
 }
 
@@ -75,14 +79,9 @@ func longIntegers(s *site, env ...string) {
 	replica := s.replica(env...)
 	s.awaitLog(replica, "is a dead letter")
 	s.awaitLog(replica, `has rounded an integer of event "first"`)
-	s.awaitLines(replica, 1, "has rounded")
+	if n := harness.Lines(replica.Tail(), "has rounded"); n != 1 {
+		s.T.Errorf("%d warnings, want 1", n)
+	}
 	s.expectRows(`SELECT seen FROM effects ORDER BY n`,
 		"741852963074185201", "9007199254740991", "-9007199254740993", "741852963074185202")
-}
-
-func (s *site) awaitLines(replica *sandbox.Process, want int, text string) {
-	s.T.Helper()
-	sandbox.WaitFor(s.T, harness.Limit, fmt.Sprintf("%d lines of the log have %q", want, text), func() (bool, error) {
-		return harness.Lines(replica.Tail(), text) == want, nil
-	})
 }

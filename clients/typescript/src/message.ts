@@ -2,6 +2,7 @@
 
 import type pg from "pg";
 import { PermanentError } from "./errors.js";
+import type { Event } from "./event.js";
 
 /** A delivered event. */
 export interface Message {
@@ -29,14 +30,6 @@ export interface Transaction {
 
 /** Gives an event its effect. It neither commits nor rolls back. */
 export type Handler = (tx: Transaction, message: Message) => Promise<unknown>;
-
-/** An event as inbox_dead keeps it. */
-export interface Event {
-  id: string;
-  subject: string;
-  headers: Record<string, string[]>;
-  payload: Uint8Array;
-}
 
 /** Copies an event, so that nothing that the handler changes reaches its dead letter. */
 export function messageOf(event: Event): Message {

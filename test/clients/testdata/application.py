@@ -3,7 +3,7 @@
 import asyncio
 import json
 import os
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from typing import Any
 
 import psycopg
@@ -14,6 +14,7 @@ from psycopg.rows import dict_row
 from relay_inbox import Message, PermanentError, serve
 
 INSERT = "INSERT INTO effects (id) VALUES (%s)"
+open_blocks = AsyncExitStack()
 
 
 async def divide(tx: psycopg.AsyncConnection[Any]) -> None:
@@ -39,6 +40,14 @@ async def play(tx: psycopg.AsyncConnection[Any], message: Message) -> None:
             _ = tx.cursor().execute(INSERT, (message.id,))
         case "forgets the await of many":
             _ = tx.cursor().executemany(INSERT, [(message.id,)])
+        case "leaves a pipeline open":
+            await open_blocks.enter_async_context(tx.pipeline())
+        case "leaves a savepoint open":
+            await open_blocks.enter_async_context(tx.transaction())
+        case "ends its blocks":
+            async with tx.pipeline(), tx.transaction():
+                await tx.execute("SELECT 1")
+                raise psycopg.Rollback
         case "hangs":
             await asyncio.Future()
         case "calls commit":

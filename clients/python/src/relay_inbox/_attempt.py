@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import psycopg
-from psycopg.pq import TransactionStatus
+from psycopg.pq import PipelineStatus, TransactionStatus
 
 from ._errors import AttemptError, describe
 from ._message import Handler, Message
@@ -27,7 +27,7 @@ class _Attempt:
     event_id: str
     ended: bool = False
     refused: bool = False  # a statement
-    unfinished: int = 0  # statements and sessions
+    unfinished: int = 0  # statements, savepoints and sessions
     waiting: asyncio.Task[Any] | None = None  # for PostgreSQL
     aborted_by: psycopg.Error | None = None  # what has failed or ended the transaction; later errors can hide it
     savepoints: Savepoints = field(default_factory=Savepoints)
@@ -122,9 +122,10 @@ class Connection(psycopg.AsyncConnection[Any]):
         """psycopg sends the commands of this savepoint without a cursor."""
         block = None
         try:
-            async with super().transaction(*args, **kwargs) as block:
-                _follow(f'SAVEPOINT "{block.savepoint_name}"')
-                yield block
+            with must_finish():
+                async with super().transaction(*args, **kwargs) as block:
+                    _follow(f'SAVEPOINT "{block.savepoint_name}"')
+                    yield block
         finally:
             if block is not None:
                 if block.status != block.Status.COMMITTED:
@@ -232,6 +233,8 @@ def _fault_of_transaction(tx: Connection, attempt: _Attempt) -> str | None:
     """Say why the transaction of a handler that has returned must not commit."""
     if attempt.unfinished:
         return "the handler has returned before its statements had run: await each of them"
+    if tx.pgconn.pipeline_status != PipelineStatus.OFF:
+        return "the handler has left a pipeline open"
     if tx.lock.locked():
         return "the handler has left a stream or a COPY open: read it to its end, or close it"
     if tx.pgconn.transaction_status == TransactionStatus.INERROR:
