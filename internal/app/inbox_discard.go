@@ -61,6 +61,10 @@ func (a *app) inboxDiscard(ctx context.Context, i consumerInbox, ids []string) e
 func discardAll(ctx context.Context, conn *pgx.Conn, consumer string, ids []string) error {
 	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 		for _, id := range ids {
+			// Discard claims the event first, and so would wait for a handler that hangs on an event that is not dead.
+			if _, err := inbox.FindDead(ctx, tx, consumer, id); err != nil {
+				return err
+			}
 			if err := inbox.Discard(ctx, tx, consumer, id); err != nil {
 				return err
 			}

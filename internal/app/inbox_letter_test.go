@@ -195,3 +195,17 @@ func TestInboxWarnsOfAnUnknownConsumer(t *testing.T) {
 	shows(t, got, "the tables that this role may read do not know this consumer")
 	omits(t, got, warning)
 }
+
+// An open transaction plays a handler that hangs.
+func TestDiscardRefusesAnEventInWork(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := newWorld(t)
+	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
+	_, err := sandbox.Connect(t, w.database).Exec(t.Context(), `BEGIN; INSERT INTO processed_events VALUES ('billing', 'e1')`)
+	b.check(err)
+	got := relay(t, b.env, "inbox discard --consumer billing --event e1")
+	if got.code != exitFailed || !strings.Contains(got.stderr, "only once it has become a dead letter") {
+		t.Errorf("%+v", got)
+	}
+}

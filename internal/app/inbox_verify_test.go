@@ -39,7 +39,7 @@ func TestVerifyReachesTheEffect(t *testing.T) {
 	b.expect("", exitOK, effectCounts{effects.Handled: 5, effects.Dead: 1, effects.Waiting: 1})
 	traces("3", "handled at 2")
 	traces("8", "dead since")
-	traces("9", "held behind")
+	traces("9", "held in the consumer's database")
 	w.must("inbox discard --consumer billing --event " + id("8"))
 	b.expect("", exitOK, effectCounts{effects.Handled: 6, effects.Discarded: 1})
 	traces("8", "discarded at 2")
