@@ -9,6 +9,7 @@
 //	from_        the move from a poller, from Debezium, or from a consumer of one's own
 //	recipes      single statements and commands of other pages
 //
+// The consumers' procedures also run with the packages for Python and TypeScript, in test/clients.
 // Each remaining file tests the one page or section that it is named for.
 //
 // followChecklist sets up docs/production.md with writers, a consumer and a judge, for a procedure of the manual.

@@ -47,11 +47,16 @@ func TestReadmeShowsAnExample(t *testing.T) {
 	}
 }
 
-// Operators search the runbook for the message that they see.
-func TestRunbookQuotesRealMessages(t *testing.T) {
-	t.Parallel()
+const (
+	pythonSource     = "clients/python/src/relay_inbox/*.py"
+	typescriptSource = "clients/typescript/src/*.ts"
+)
+
+// sourceOf returns the text of the matching files, without the tests.
+func sourceOf(t *testing.T, patterns ...string) string {
+	t.Helper()
 	var source strings.Builder
-	for _, pattern := range []string{"*/*.go", "internal/*/*.go", "internal/*/*/*.go"} {
+	for _, pattern := range patterns {
 		files, err := fs.Glob(os.DirFS(root), pattern)
 		if err != nil {
 			t.Fatal(err)
@@ -62,12 +67,37 @@ func TestRunbookQuotesRealMessages(t *testing.T) {
 			}
 		}
 	}
+	return source.String()
+}
+
+func TestBothPackagesHaveTheRunbooksPhrases(t *testing.T) {
+	t.Parallel()
+	_, entry, _ := strings.Cut(read(t, "docs/runbook.md"), "#### A service in Python or TypeScript stands still")
+	entry, _, _ = strings.Cut(entry, "\n#")
+	rows := regexp.MustCompile("(?m)^\\| `([^`]+)`").FindAllStringSubmatch(entry, -1)
+	if len(rows) == 0 {
+		t.Fatal("the runbook has no phrases")
+	}
+	for _, files := range []string{pythonSource, typescriptSource} {
+		source := sourceOf(t, files)
+		for _, row := range rows {
+			if !strings.Contains(source, row[1]) {
+				t.Errorf("%s lack the phrase %q", files, row[1])
+			}
+		}
+	}
+}
+
+// Operators search the runbook for the message that they see.
+func TestRunbookQuotesRealMessages(t *testing.T) {
+	t.Parallel()
+	source := sourceOf(t, "*/*.go", "internal/*/*.go", "internal/*/*/*.go", pythonSource)
 	message, checked := regexp.MustCompile(`^[a-z]+( [A-Za-z,:]+)+$`), 0
 	programs := []string{"relay", "nats", "kubectl", "systemctl", "docker"}
 	for _, span := range regexp.MustCompile("`([^`\n]+)`").FindAllStringSubmatch(read(t, "docs/runbook.md"), -1) {
 		switch first, _, _ := strings.Cut(span[1], " "); {
 		case slices.Contains(programs, first), !message.MatchString(span[1]):
-		case strings.Contains(source.String(), span[1]):
+		case strings.Contains(source, span[1]):
 			checked++
 		default:
 			t.Errorf("no source file has the message %s", span[0])

@@ -1,0 +1,181 @@
+package clients
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+	"github.com/relay/relay/test/releases"
+)
+
+// The first release of the packages records no subjects, and has no concurrency.
+func TestProceduresBesideTheFirstPackages(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	first := firstPackages{Release: releases.Named("0.14.0")}
+	first.source = first.Unpack(t)
+	first.relay = first.source.BuildRelay(t)
+	t.Run("Python", func(t *testing.T) {
+		t.Parallel()
+		first.run(t, first.python(t), python(t, "testdata/service.py"))
+	})
+	t.Run("TypeScript", func(t *testing.T) {
+		t.Parallel()
+		sandbox.Full(t)
+		first.run(t, first.typescript(t), typescript(t, "testdata/service.mts"))
+	})
+}
+
+type firstPackages struct {
+	releases.Release
+	source releases.Source
+	relay  string
+}
+
+// copyService writes that release's service of this suite into a folder.
+func (f firstPackages) copyService(t *testing.T, name, dir string) string {
+	t.Helper()
+	text := harness.Execute(t, ".", "git", "show", f.Commit+":test/clients/testdata/"+name)
+	path := filepath.Join(dir, name)
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func (f firstPackages) python(t *testing.T) program {
+	t.Helper()
+	script := f.copyService(t, "service.py", filepath.Join(string(f.source), "clients/python/src"))
+	return program{interpreter: sandbox.Python(t), script: script}
+}
+
+func (f firstPackages) typescript(t *testing.T) program {
+	t.Helper()
+	dir := sandbox.NodeFolder(t)
+	client := filepath.Join(dir, "node_modules/relay-inbox")
+	if err := os.CopyFS(client, os.DirFS(filepath.Join(string(f.source), "clients/typescript"))); err != nil {
+		t.Fatal(err)
+	}
+	tsc := filepath.Join(sandbox.NodeModules(t), ".bin/tsc")
+	harness.Execute(t, client, tsc)
+	harness.Execute(t, dir, tsc, "--skipLibCheck", "--module", "nodenext", f.copyService(t, "service.mts", dir))
+	return program{interpreter: "node", script: filepath.Join(dir, "service.mjs")}
+}
+
+func (f firstPackages) run(t *testing.T, old, present program) {
+	for name, play := range map[string]func(rollout){
+		"forward and back":       rollout.forwardAndBack,
+		"concurrency on and off": rollout.concurrencyOnAndOff,
+		"forced rollback":        rollout.forcedRollback,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			play(rollout{operator: newOperator(t, old), old: old, present: present, oldRelay: f.relay})
+		})
+	}
+}
+
+// rollout begins with the old version.
+type rollout struct {
+	*operator
+	old, present program
+	oldRelay     string
+}
+
+// deploy replaces the replica, with events while both run.
+func (r rollout) deploy(version program, env ...string) {
+	r.T.Helper()
+	r.service = version
+	r.add(env...)
+	r.owe(placed, 30)
+	r.terminate(r.running[0])
+	r.running = r.running[1:]
+}
+
+// The upgrade also brings a handler, so the first record already lacks a subject.
+func (r rollout) forwardAndBack() {
+	r.beforeTheHandler()
+	r.deploy(r.present, withBothHandlers)
+	r.Await(lackIsNoted)
+	r.expectOwed()
+	r.expectAlerts(r.oldRelay)
+
+	r.owe(cancelled, 3)
+	r.owe(placed, 1)
+	r.awaitIdle()
+	r.widen(r.subjectSteps())
+	if lost := r.watch(r.oldRelay)["inbox_lost_effects"]; lost != 3 {
+		r.T.Errorf("the old watcher counts %v skipped events, want 3", lost)
+	}
+	r.redeliver(r.subjectSteps())
+	for _, version := range []program{r.old, r.present} {
+		r.deploy(version, withBothHandlers)
+		r.owe(cancelled, 2)
+		r.expectOwed()
+		r.expectAlerts(r.oldRelay)
+		r.expectAlerts("")
+	}
+}
+
+// fillTheTable returns when acked events wait behind one at the closed gate.
+func (r rollout) fillTheTable() {
+	r.T.Helper()
+	r.expectOwed()
+	r.Exec(closeGate)
+	r.Exec(`WITH new AS (INSERT INTO outbox (topic, aggregate_id, payload)
+		VALUES ('order.placed', 'order-0', '"waits at the gate"') RETURNING id) INSERT INTO owed TABLE new`)
+	r.Await(`EXISTS (SELECT ` + atTheGate + `)`)
+	r.owe(placed, 30)
+	r.Await(`(SELECT count(*) FROM inbox_held WHERE aggregate_id = 'order-0') = 11`)
+}
+
+// killReplica leaves the rows in the table.
+func (r rollout) killReplica() {
+	r.T.Helper()
+	r.Must(r.running[0].Kill())
+	r.running = r.running[1:]
+	r.Exec(openGate)
+}
+
+func (r rollout) concurrencyOnAndOff() {
+	r.add()
+	r.deploy(r.present)
+	r.deploy(r.present, "CONCURRENCY=4")
+	r.fillTheTable()
+	r.expectAlerts(r.oldRelay)
+
+	r.add()
+	r.killReplica()
+	r.owe(placed, 30)
+	count := r.block(r.steps("scaling.md", "Switch it off"), "count(*)")
+	sandbox.WaitFor(r.T, harness.Limit, "the table is empty", func() (bool, error) {
+		var rows int
+		err := r.Conn.QueryRow(r.T.Context(), count).Scan(&rows)
+		return err == nil && rows == 0, err
+	})
+	r.deploy(r.old)
+	r.expectOwedInOrder()
+}
+
+func (r rollout) forcedRollback() {
+	r.service = r.present
+	r.add("CONCURRENCY=4")
+	r.fillTheTable()
+	r.killReplica()
+	r.owe(placed, 30)
+	r.Exec(r.block(r.steps("scaling.md", "Switch it off"), "INSERT INTO inbox_dead"))
+	r.service = r.old
+	r.add()
+	r.expectOwedInOrder()
+}
+
+// expectOwedInOrder also compares each aggregate's effects with the writer's numbers.
+func (r rollout) expectOwedInOrder() {
+	r.T.Helper()
+	r.expectOwed()
+	r.expectRows(`SELECT id FROM (
+		SELECT e.id, payload < lag(payload) OVER (PARTITION BY o.aggregate_id ORDER BY n) AS overtaken
+		FROM effects e JOIN outbox o ON o.id::text = e.id WHERE jsonb_typeof(payload) = 'number') e WHERE overtaken`)
+}
