@@ -83,6 +83,7 @@ export class History {
   }
 }
 
+/** Returns the history with its last entry extended, or with a new one if the filter or what it lacks has changed. */
 function updated(stored: Stored, info: ConsumerInfo, handled: string[], formerFilter?: string[]): Stored {
   if (isOutdated(info, stored)) return stored;
   const history = historyOf(info, stored);

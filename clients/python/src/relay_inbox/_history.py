@@ -9,14 +9,13 @@ skips. Once the filter gets such a subject, those entries get it too, so that th
 
 import json
 import logging
-import re
-from datetime import datetime
 from typing import Any
 
 import psycopg
 
 from ._config import Config
 from ._database import Database
+from ._event import parse_time
 from ._subjects import uncovered
 
 log = logging.getLogger("relay_inbox")
@@ -80,6 +79,7 @@ class History:
 
 
 def _updated(stored: Json, info: Any, handled: list[str], former_filter: list[str] | None) -> Json:
+    """Return the history with its last entry extended, or with a new one if the filter or what it lacks has changed."""
     if _is_outdated(info, stored):
         return stored
     history = _history_of(info, stored)
@@ -168,6 +168,5 @@ def _subjects_of(entry: Json) -> list[str]:
 
 
 def _seconds(time: str) -> float:
-    """Parse a time of Go's. Python 3.10 reads neither its Z nor its nanoseconds."""
-    in_microseconds = re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0")[:7], time)
-    return datetime.fromisoformat(in_microseconds.replace("Z", "+00:00")).timestamp()
+    parsed = parse_time(time)
+    return parsed.timestamp() if parsed else 0
