@@ -6,6 +6,8 @@ import (
 	"strings"
 )
 
+const tlsHandshake = 0x16 // the type of a TLS record
+
 // NATSMessage is an operation on a NATS connection.
 type NATSMessage struct {
 	Connection int    // the number of the connection in this proxy, from 1
@@ -31,6 +33,9 @@ const (
 type natsProtocol struct{ splitter *splitter }
 
 func (p *natsProtocol) frame(b []byte) (want, size int) {
+	if b[0] == tlsHandshake { // it follows the INFO of a server that demands TLS
+		return 0, opaque
+	}
 	end := bytes.Index(b, []byte("\r\n"))
 	if end < 0 {
 		if len(b) > natsMaxLine {

@@ -153,7 +153,7 @@ func serializableRole(s *site) {
 // Under an old snapshot, as during pg_dump, the deleted rows stay, and an event must not read them all.
 func oldSnapshot(s *site) {
 	const deadRows = 60_000
-	perEvent := s.buffersUnderOldSnapshot(deadRows, 200)
+	perEvent := s.buffersUnderOldSnapshot(deadRows, 400)
 	pages, err := strconv.Atoi(s.Text(`pg_relation_size('inbox_held') / 8192`))
 	s.Must(err)
 	if perEvent > pages/2 {
@@ -187,7 +187,9 @@ func (s *site) buffersUnderOldSnapshot(deadRows, events int) int {
 		s.publishOf(strconv.Itoa(i/4), id, "works")
 	}
 	replica := s.replica("PGAPPNAME=measured")
-	s.Await(`(SELECT count(*) FROM effects) = $1`, events)
+	for done := 100; done <= events; done += 100 {
+		s.Await(`(SELECT count(*) FROM effects) >= $1`, done)
+	}
 	s.terminate(replica)
 	perEvent := (buffers() - before) / events
 	s.T.Logf("%d buffers for an event beside %d dead rows", perEvent, deadRows)

@@ -69,7 +69,7 @@ func retryOfAnotherStream(s *site) {
 	s.requestRetry("RETURNS", "returns.order.placed", "foreign")
 	s.requestRetry("FORMER", placed, "of a former stream")
 	s.requestRetry("OUTBOX", placed, "own")
-	s.replica("SUBJECTS=outbox.*.placed outbox.(a+.>")
+	s.replica("SUBJECTS=outbox.*.placed outbox.(a+.b.>")
 	s.Await(`(SELECT count(*) FROM effects) = 2`)
 	s.expectRows(`SELECT event_id || ' ' || attempts FROM inbox_dead`, "foreign -2")
 }

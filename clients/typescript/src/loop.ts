@@ -103,8 +103,7 @@ export class Loop {
       if (isSettled) await this.#queues.delete(row);
       else await this.#queues.putBack(row, PAUSE);
     } catch (err) {
-      if (!(err instanceof TakenError)) throw err;
-      this.#queues.searchNext();
+      if (!(err instanceof TakenError)) throw err; // otherwise another loop was faster
     }
   }
 }

@@ -21,21 +21,26 @@ const FIRST = `FROM inbox_held ${QUEUE} ORDER BY place LIMIT 1`;
 const TAKEN = `aggregate_id AS queue, place::text, attempts, ${SELECTED}`;
 // The lock ends with the statement, which only passes over the rows that other loops have.
 const isFree = (locks: string): string => `pg_try_advisory_xact_lock(${locks} # place)`;
+// The table is usually empty, so its statistics do not make the planner prefer the index that has the aggregate.
+const BY_KEY = "SET LOCAL enable_sort = off";
+// An index scan would fetch a page for each dead row, whereas the other scans read each page once.
+const BY_PAGE = "SET LOCAL enable_indexscan = off";
 
-const FIND_QUEUE = `SELECT place ${FIRST}`;
+const FIND_QUEUE = `${BY_KEY}; SELECT place ${FIRST}`;
 // A second delivery writes too, so that its commit also waits for a synchronous standby.
 const STORE = `INSERT INTO inbox_held AS h (consumer, aggregate_id, ${COLUMNS})
   VALUES ($1, $2, $3, $4, $5, $6, $7::jsonb, $8)
   ON CONFLICT (consumer, event_id, stream, stream_sequence) DO UPDATE SET attempts = h.attempts`;
-const TAKE_FIRST = `SELECT ${TAKEN} FROM (SELECT * ${FIRST}) front WHERE ${isFree("$4")}`;
+const TAKE_FIRST = `${BY_KEY}; SELECT ${TAKEN} FROM (SELECT * ${FIRST}) front WHERE ${isFree("$4")}`;
 // The fewest failures come first, because a failing event may depend on one of another aggregate.
 // A row that is less than a second old is left to the loop that has stored it.
-const SEARCH = `WITH queued AS (SELECT aggregate_id, place, attempts, due_at FROM inbox_held ${SERVICE}),
+const SEARCH = `${BY_PAGE};
+  WITH queued AS (SELECT ctid AS tid, aggregate_id, place, attempts, due_at FROM inbox_held ${SERVICE}),
   fronts AS (SELECT DISTINCT ON (aggregate_id) * FROM queued ORDER BY aggregate_id, place),
   ranked AS MATERIALIZED (SELECT * FROM fronts WHERE due_at NOT BETWEEN now() - interval '1 s' AND clock_timestamp()
     ORDER BY attempts, place)
-  SELECT * FROM (SELECT count(*)::int FROM queued) backlog LEFT JOIN (SELECT ${TAKEN} FROM inbox_held WHERE consumer = $1
-    AND (aggregate_id, place) = (SELECT aggregate_id, place FROM ranked WHERE ${isFree("$3")} LIMIT 1)) front ON true`;
+  SELECT * FROM (SELECT count(*)::int FROM queued) backlog LEFT JOIN (SELECT ${TAKEN} FROM inbox_held
+    WHERE ctid = (SELECT tid FROM ranked WHERE ${isFree("$3")} LIMIT 1)) front ON true`;
 // It need not wait for the disk: a row that comes back after a crash is a duplicate.
 const DELETE = `SET LOCAL synchronous_commit = off; DELETE FROM inbox_held ${ROW}; ${FIND_QUEUE}`;
 // due_at stays the time of arrival, so that InboxHeldEvents sees an event that keeps failing.

@@ -79,7 +79,7 @@ class _Client(Client):
 
 
 async def _log_error(err: Exception) -> None:
-    log.warning("NATS: %s", describe(err))
+    log.warning("NATS: %s", "the server does not answer" if isinstance(err, asyncio.TimeoutError) else describe(err))
 
 
 def _check_version() -> None:

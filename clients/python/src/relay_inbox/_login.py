@@ -11,7 +11,7 @@ from typing import Any
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from ._attempt import Connection, Cursor
+from ._attempt import Connection
 from ._errors import describe
 from ._tasks import cancel, start
 
@@ -41,7 +41,7 @@ class Login:
     async def connect(self) -> Connection:
         parameters = await _ask(self._url) if callable(self._url) else _parameters_of(self._url)
         # A pooler can run each transaction in another session, which lacks the prepared statements.
-        return await Connection.connect(autocommit=True, prepare_threshold=None, cursor_factory=Cursor, **parameters)
+        return await Connection.connect(autocommit=True, prepare_threshold=None, **parameters)
 
 
 async def _ask(function: Callable[[], object]) -> dict[str, Any]:

@@ -92,8 +92,7 @@ class Loop:
         try:
             is_settled = await self._inbox.settle(row.event, row.attempt, row.lock)
         except TakenError:
-            self._queues.search_next()
-            return
+            return  # another loop was faster
         if is_settled:
             await self._queues.delete(row)
         else:

@@ -26,20 +26,25 @@ _FIRST = f"FROM inbox_held {_QUEUE} ORDER BY place LIMIT 1"
 _TAKEN = f"aggregate_id, place, attempts, {SELECTED}"
 # The lock ends with the statement, which only passes over the rows that other loops have.
 _IS_FREE = "pg_try_advisory_xact_lock(%s # place)"
+# The table is usually empty, so its statistics do not make the planner prefer the index that has the aggregate.
+_BY_KEY = "SET LOCAL enable_sort = off"
+# An index scan would fetch a page for each dead row, whereas the other scans read each page once.
+_BY_PAGE = "SET LOCAL enable_indexscan = off"
 
-_FIND_QUEUE = f"SELECT place {_FIRST}"
+_FIND_QUEUE = f"{_BY_KEY}; SELECT place {_FIRST}"
 # A second delivery writes too, so that its commit also waits for a synchronous standby.
 _STORE = f"""INSERT INTO inbox_held AS h (consumer, aggregate_id, {COLUMNS}) VALUES (%s, %s, %s, %s, %s, %s, %s::jsonb, %s)
     ON CONFLICT (consumer, event_id, stream, stream_sequence) DO UPDATE SET attempts = h.attempts"""
-_TAKE_FIRST = f"SELECT {_TAKEN} FROM (SELECT * {_FIRST}) front WHERE {_IS_FREE}"
+_TAKE_FIRST = f"{_BY_KEY}; SELECT {_TAKEN} FROM (SELECT * {_FIRST}) front WHERE {_IS_FREE}"
 # The fewest failures come first, because a failing event may depend on one of another aggregate.
 # A row that is less than a second old is left to the loop that has stored it.
-_SEARCH = f"""WITH queued AS (SELECT aggregate_id, place, attempts, due_at FROM inbox_held {_SERVICE}),
+_SEARCH = f"""{_BY_PAGE};
+    WITH queued AS (SELECT ctid AS tid, aggregate_id, place, attempts, due_at FROM inbox_held {_SERVICE}),
     fronts AS (SELECT DISTINCT ON (aggregate_id) * FROM queued ORDER BY aggregate_id, place),
     ranked AS MATERIALIZED (SELECT * FROM fronts WHERE due_at NOT BETWEEN now() - interval '1 s' AND clock_timestamp()
         ORDER BY attempts, place)
-    SELECT * FROM (SELECT count(*) FROM queued) backlog LEFT JOIN (SELECT {_TAKEN} FROM inbox_held WHERE consumer = %s
-        AND (aggregate_id, place) = (SELECT aggregate_id, place FROM ranked WHERE {_IS_FREE} LIMIT 1)) front ON true"""
+    SELECT * FROM (SELECT count(*) FROM queued) backlog LEFT JOIN (SELECT {_TAKEN} FROM inbox_held
+        WHERE ctid = (SELECT tid FROM ranked WHERE {_IS_FREE} LIMIT 1)) front ON true"""
 # It need not wait for the disk: a row that comes back after a crash is a duplicate.
 _DELETE = f"SET LOCAL synchronous_commit = off; DELETE FROM inbox_held {_ROW}; {_FIND_QUEUE}"
 # due_at stays the time of arrival, so that InboxHeldEvents sees an event that keeps failing.
@@ -122,7 +127,7 @@ class Queues:
     async def _search(self) -> Row | None:
         began = time.monotonic()
         self._backlog.next_search = began + _search_interval(0)  # so the other loops do not search meanwhile
-        rows, *found = await self._db.row(_SEARCH, *self._service, self._name, self._locks)
+        rows, *found = await self._db.row(_SEARCH, *self._service, self._locks)
         now = time.monotonic()
         self._backlog.next_search = now + _search_interval(now - began)
         self._backlog.is_full = rows >= _MOST_ROWS
