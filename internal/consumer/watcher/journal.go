@@ -89,17 +89,20 @@ func (j *journal) writeMissing(stream, service, missing string) {
 }
 
 func (j *journal) writeNarrowing(stream string, s serviceReport) {
-	message := "subjects have left a consumer's filter, and their events are skipped until they are added again"
-	timeKey := "since"
+	if j.now.Sub(s.narrowed.At) >= narrowingShown || !j.due("narrowed", stream, s.name, s.narrowed.Subjects) {
+		return
+	}
+	at := s.narrowed.At.UTC().Format(time.RFC3339)
+	fix := "relay explain " + string(finding.FilterNarrowed)
 	if s.narrowed.Overdue {
-		message = "a consumer's filter has lacked the subjects of its handlers, and their events are skipped until they are added"
-		timeKey = "last_seen"
-	}
-	if j.now.Sub(s.narrowed.At) < narrowingShown && j.due("narrowed", stream, s.name, s.narrowed.Subjects) {
-		j.log.Warn(message,
+		j.log.Warn("a consumer's filter has lacked the subjects of its handlers, and their events are skipped until they are added",
 			"code", finding.FilterNarrowed, "stream", stream, "consumer", s.name, "subjects", s.narrowed.Subjects,
-			timeKey, s.narrowed.At.UTC().Format(time.RFC3339), "fix", "relay explain "+string(finding.FilterNarrowed))
+			"last_seen", at, "fix", fix)
+		return
 	}
+	j.log.Warn("subjects have left a consumer's filter, and their events are skipped until they are added again",
+		"code", finding.FilterNarrowed, "stream", stream, "consumer", s.name, "subjects", s.narrowed.Subjects,
+		"since", at, "fix", fix)
 }
 
 func (j *journal) writeEffects(stream string, s serviceReport) {
