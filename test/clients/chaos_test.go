@@ -52,6 +52,7 @@ func TestSeededFaultsNeedTheRuleOfTheFirstRow(t *testing.T) {
 	} {
 		file := filepath.Join(filepath.Dir(service.script), pattern)
 		mutant := strings.Replace(read(t, file), "ORDER BY place LIMIT 1", "ORDER BY place DESC LIMIT 1", 1)
+		mutant = strings.Replace(mutant, "DISTINCT ON (aggregate_id)", "", 1)
 		if err := os.WriteFile(file, []byte(mutant), 0o600); err != nil {
 			t.Fatal(err)
 		}

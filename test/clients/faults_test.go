@@ -28,14 +28,18 @@ func frozenReplica(s *site) {
 	s.expectEffects("freezes", "next", "last")
 }
 
-// A hung handler must not keep its message with in-progress acks, so a second replica gets as far as the claim.
+// A handler outlasts ack_wait. Its event must not go to a second replica, which would use up its attempts.
 func hungReplica(s *site) {
-	s.impatientConsumer()
 	s.publish("hangs")
 	hung := s.replica("TIMEOUT=3600")
 	s.Await(hasWritten)
 	s.replica(cured)
-	s.Await(`EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid')`)
+	s.awaitLog(hung, "a handler is slow")
+	consumer, err := s.JS.Consumer(s.T.Context(), "OUTBOX", "shipping")
+	s.Must(err)
+	if deliveries := consumer.CachedInfo().Delivered.Consumer; deliveries != 1 {
+		s.T.Errorf("%d deliveries", deliveries)
+	}
 	s.Must(hung.Kill())
 	s.expectEffects("hangs")
 }

@@ -106,15 +106,18 @@ func failuresStopTheIntake(s *site) {
 
 func fullQueues(s *site) {
 	s.Exec(inbox.DDL())
-	for _, id := range append([]string{"fails"}, fixture.EventIDs(1, 999)...) {
+	for _, id := range append([]string{"fails"}, fixture.EventIDs(1, 989)...) {
 		s.hold("OUTBOX", "busy", id)
+	}
+	for _, id := range fixture.EventIDs(1001, 1030) {
+		s.publishOf("busy", id, "works")
 	}
 	s.publish("stays in the stream")
 	s.replica()
 	s.Await(`(SELECT max(attempts) FROM inbox_held) >= 3`)
 	s.expectRows(`SELECT id FROM effects`)
 	s.Exec(`DELETE FROM inbox_held`)
-	s.expectEffects("stays in the stream")
+	s.Await(`EXISTS (SELECT FROM effects WHERE id = 'stays in the stream')`)
 }
 
 func retriesComeFirst(s *site) {
@@ -194,6 +197,27 @@ func (s *site) buffersUnderOldSnapshot(deadRows, events int) int {
 	perEvent := (buffers() - before) / events
 	s.T.Logf("%d buffers for an event beside %d dead rows", perEvent, deadRows)
 	return perEvent
+}
+
+// Each loop replaces its connection while it is idle, and not when it has the one message in flight.
+func idleConnectionsBreak(s *site) {
+	replica := s.replica("DATABASE_URL=" + s.databaseThrough(s.PGProxy))
+	s.awaitLog(replica, ready)
+	cut := s.Text(`now()`)
+	s.PGProxy.Cut()
+	s.Await(`(SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND backend_type = 'client backend'
+		AND backend_start > $1::text::timestamptz) = $2`, cut, s.concurrency)
+}
+
+func moreLoopsThanMaxWaiting(s *site) {
+	config := jetstream.ConsumerConfig{Durable: "shipping", MaxAckPending: 1, MaxWaiting: 1}
+	_, err := s.JS.CreateConsumer(s.T.Context(), "OUTBOX", config)
+	s.Must(err)
+	replica := s.replica("ATTEMPTS=2")
+	s.awaitLog(replica, ready)
+	s.publish("fails", "next")
+	s.expectEffects("next")
+	s.expectLines(replica, "refused a fetch", 0)
 }
 
 func wrongSetupForConcurrency(s *site) {

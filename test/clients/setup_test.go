@@ -142,3 +142,14 @@ func droppedInbox(s *site) {
 	s.terminate(replica)
 	s.expectLines(replica, advice, 1)
 }
+
+func otherEncoding(s *site, encoding string) {
+	pg := s.useOwnPostgres(nil)
+	s.Exec(`CREATE DATABASE legacy TEMPLATE template0 LOCALE 'C' ENCODING ` + encoding)
+	s.useDatabase(pg.URL("legacy"))
+	s.Exec(ownTables)
+	s.publish("first")
+	replica := s.replica()
+	s.expectEffects("first")
+	s.expectLines(replica, "cannot record", 0)
+}

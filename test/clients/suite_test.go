@@ -161,6 +161,8 @@ func setupCases() cases {
 		"wrong tables":              wrongTables,
 		"wrong consumers":           wrongConsumers,
 		"table in a later schema":   tableInALaterSchema,
+		"SQL_ASCII":                 func(s *site) { otherEncoding(s, "SQL_ASCII") },
+		"LATIN1":                    func(s *site) { otherEncoding(s, "LATIN1") },
 		"registration":              registration,
 		"prune too early":           pruneTooEarly,
 		"on ready":                  func(s *site) { onReady(s) },
@@ -185,6 +187,8 @@ func queueCases() cases {
 		"rows of another stream":   rowsOfAnotherStream,
 		"serializable role":        serializableRole,
 		"old snapshot":             oldSnapshot,
+		"idle connections break":   idleConnectionsBreak,
+		"max_waiting":              moreLoopsThanMaxWaiting,
 		"wrong set-up":             wrongSetupForConcurrency,
 	}
 }

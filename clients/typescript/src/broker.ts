@@ -45,14 +45,16 @@ export class Broker {
       throw new Error(`NATS does not answer ${api}`, { cause });
     });
     const answer = reply.json<T & { error?: ApiError }>();
-    if (answer.error)
+    if (answer.error) {
       throw new JetStreamApiError({ ...answer.error, description: `${api}: ${answer.error.description}` });
+    }
     return answer;
   }
 
   async checkOpen(): Promise<void> {
-    if (this.client.isClosed())
+    if (this.client.isClosed()) {
       throw new Error("NATS has closed the connection", { cause: await this.client.closed() });
+    }
   }
 
   /** Sends the last ack, unless the server is away. */

@@ -52,11 +52,15 @@ export class Checks {
     return performance.now() >= this.#due;
   }
 
+  areRunning(): boolean {
+    return this.#running !== undefined;
+  }
+
   /**
    * One loop runs the checks and the requested retries. The others wait, so that no new event overtakes those.
    * They also share its error. If each tried in turn, each would wait out its own silent connection.
    */
-  async run(db: Database, inbox: Inbox): Promise<void> {
+  async runWithRetries(db: Database, inbox: Inbox): Promise<void> {
     await db.connect(); // a loop that gets no connection must not fail the others
     this.#running ??= this.#run(db, inbox).finally(() => {
       this.#running = undefined;

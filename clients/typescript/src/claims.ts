@@ -22,7 +22,8 @@ const WRITE_WAL = `DO $$BEGIN PERFORM pg_logical_emit_message(true, '', ''); RAI
   EXCEPTION WHEN insufficient_privilege THEN END$$`;
 // Other replicas wait for this lock, where a hang-up ends their sessions, and not in their own commits.
 const AWAIT_TURN = `SELECT pg_advisory_xact_lock(hashtextextended($1, 0))
-  WHERE current_setting('synchronous_standby_names') <> '' AND has_language_privilege('plpgsql', 'USAGE')`;
+  WHERE current_setting('synchronous_standby_names') <> ''
+  AND EXISTS (SELECT FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))`;
 
 /** One loop owns it. */
 export class Claims {

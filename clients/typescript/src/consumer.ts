@@ -47,8 +47,9 @@ export class Consumer {
     });
     if (pendingFilterOf(info.config).length > 0) info = await this.#completeFilter(info.config);
     const fault = faultOf(info.config, this.#config);
-    if (fault)
+    if (fault) {
       throw new SetupError(`${this.#title} ${fault}; see ${MANUAL}reference/clients.md#the-jetstream-consumer`);
+    }
     this.#warn(warningsOf(info.config, this.#config));
     return info;
   }
@@ -146,8 +147,9 @@ function faultOf(settings: ConsumerConfig, config: Config): string | undefined {
   const { max_deliver = 0, max_expires = Infinity } = settings;
   if (settings.deliver_subject || !settings.durable_name) return "is no durable pull consumer";
   if (settings.priority_groups?.length) return "is pinned or has priority_groups, as one of a service in Go does";
-  if (settings.ack_policy !== "explicit")
+  if (settings.ack_policy !== "explicit") {
     return "has an ack_policy that is not explicit, so a failed event can count as done";
+  }
   if (max_deliver > 0) return "has max_deliver, so JetStream silently skips an event that keeps failing";
   if (settings.headers_only) return "has headers_only, so its events lack their payloads";
   if (settings.inactive_threshold) return "has an inactive_threshold, so JetStream can forget its progress";

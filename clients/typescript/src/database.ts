@@ -10,6 +10,7 @@ import { within } from "./tasks.js";
 const DEADLINE = 12_000;
 /** By which PostgreSQL's timeouts exceed those of the client. */
 const GRACE = 5000;
+const IDLE = 5000;
 
 // The commit must be on disk before the ack.
 const DURABLE = `SELECT set_config('synchronous_commit', 'local', true)
@@ -36,10 +37,15 @@ export class Database {
   #client: pg.Client | undefined;
   #canWatchClient = false;
   #hasEnded = false;
+  #usedAt = 0;
 
   constructor(login: Login, timeout: number) {
     this.#login = login;
     this.#timeout = timeout;
+  }
+
+  isIdle(): boolean {
+    return performance.now() - this.#usedAt > IDLE;
   }
 
   async connect(): Promise<pg.Client> {
@@ -110,6 +116,7 @@ export class Database {
    */
   async query<Row extends pg.QueryResultRow>(text: string, ...values: unknown[]): Promise<pg.QueryResult<Row>> {
     const client = await this.connect();
+    this.#usedAt = performance.now();
     if (client.getTransactionStatus() !== "I") return send(client, text, values);
     const statement = text.replace(/\$(\d+)/g, (_, n) => literalOf(values[n - 1]));
     return send(client, `${READ_COMMITTED}; ${this.#limits(DEADLINE)}; ${statement}`);

@@ -2,6 +2,7 @@
 //
 // The client's own fetch would subscribe anew for each message, and drop one that arrives a second late.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { createInbox, type Msg, nanos, type Subscription } from "@nats-io/transport-node";
 import type { Broker } from "./broker.js";
 import type { Config } from "./config.js";
@@ -10,6 +11,7 @@ import { within } from "./tasks.js";
 
 export const FETCH_WAIT = 1000;
 const PULL = JSON.stringify({ batch: 1, expires: nanos(FETCH_WAIT) });
+const PROGRESS_EVERY = 3000;
 const EXPIRED = 408;
 const LONGEST_ID = 2000; // bytes; an entry of an index has at most 2704
 
@@ -28,6 +30,20 @@ export class Delivery {
     this.attempt = Number(deliveries);
     this.storedAt = BigInt(nanoseconds) / 1000n;
     this.#msg = msg;
+  }
+
+  /** Another replica could only wait for the claim of a slow handler, and each delivery would use up an attempt. */
+  keepDuring(attempt: Promise<boolean>): Promise<boolean> {
+    const progress = setInterval(() => this.#reportProgress(), PROGRESS_EVERY);
+    return attempt.finally(() => clearInterval(progress));
+  }
+
+  #reportProgress(): void {
+    try {
+      this.#msg.respond("+WPI");
+    } catch {
+      // The connection is closed, which the loop's next fetch reports.
+    }
   }
 
   ack(): void {
@@ -66,6 +82,8 @@ export class Deliveries {
     if (answer instanceof Error) throw answer;
     if (answer.reply) return new Delivery(answer, answer.reply);
     if (answer.headers?.code === EXPIRED) return undefined;
+    const enoughLoopsAsk = answer.headers?.description === "Exceeded MaxWaiting";
+    if (enoughLoopsAsk) return sleep(FETCH_WAIT, undefined);
     throw new Error(`JetStream has refused a fetch: ${answer.headers?.status}`);
   }
 

@@ -26,7 +26,7 @@ export function aggregateOf(event: Event): string {
 }
 
 export function isRepaired(event: Event): boolean {
-  return "Relay-Repaired" in event.headers;
+  return headerOf(event, "Relay-Repaired") !== "";
 }
 
 export function committedAt(event: Event): bigint | undefined {

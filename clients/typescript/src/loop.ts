@@ -7,6 +7,7 @@ import type { Config } from "./config.js";
 import type { Consumer } from "./consumer.js";
 import { type Database, TakenError } from "./database.js";
 import { Deliveries, type Delivery } from "./deliveries.js";
+import type { Event } from "./event.js";
 import { Inbox } from "./inbox.js";
 import type { Outages } from "./outages.js";
 import { Pruner } from "./prune.js";
@@ -33,6 +34,8 @@ export class Loop {
   readonly #inbox: Inbox;
   readonly #queues: Queues;
   readonly #pruner: Pruner | undefined;
+  /** For the log of an outage. */
+  #inWork: Event | undefined;
 
   constructor(replica: Replica, db: Database, { prunes }: { prunes: boolean }) {
     const { config, checks } = replica;
@@ -50,30 +53,36 @@ export class Loop {
       try {
         await this.#consume(stop);
       } catch (err) {
-        await this.#replica.outages.pause(this.#db, err);
+        await this.#replica.outages.pause(this.#db, err, this.#inWork);
+        this.#inWork = undefined;
       }
     }
   }
 
   /** Both servers answer before the first fetch, so nobody counts up deliveries during an outage. */
   async #consume(stop: AbortSignal): Promise<void> {
-    await this.#checks.run(this.#db, this.#inbox);
+    await this.#checks.runWithRetries(this.#db, this.#inbox);
     this.#replica.outages.resume(this.#db);
     this.#queues.searchNext();
     const deliveries = new Deliveries(this.#replica.config, this.#replica.broker);
     try {
-      while (!stop.aborted) await this.#step(deliveries);
+      while (!stop.aborted) {
+        await this.#step(deliveries);
+        this.#inWork = undefined;
+      }
     } finally {
       deliveries.close();
     }
   }
 
   async #step(deliveries: Deliveries): Promise<void> {
-    if (this.#checks.areDue()) return this.#checks.run(this.#db, this.#inbox);
+    if (this.#checks.areDue()) return this.#checks.runWithRetries(this.#db, this.#inbox);
+    // A broken connection must show before this loop has the one message in flight.
+    if (this.#db.isIdle()) await this.#db.query("SELECT");
     if (this.#pruner?.isDue()) return this.#pruner.step();
     const row = await this.#queues.take();
     if (row) return this.#handleRow(row);
-    if (this.#replica.backlog.isFull) return sleep(PAUSE);
+    if (this.#replica.backlog.isFull()) return sleep(PAUSE);
     const delivery = await deliveries.fetch();
     if (delivery) return this.#handleDelivery(delivery);
   }
@@ -81,6 +90,7 @@ export class Loop {
   /** Answers JetStream after a transaction has ended. After an outage, the event comes again unanswered. */
   async #handleDelivery(delivery: Delivery): Promise<void> {
     const { event } = delivery;
+    this.#inWork = event;
     const exclusion = await this.#checks.start.excludes(delivery);
     if (exclusion) {
       await this.#inbox.skip(event, exclusion);
@@ -88,9 +98,10 @@ export class Loop {
     } else if (await this.#queues.mustHold(event)) {
       await this.#queues.store(event);
       delivery.ack();
-      const row = await this.#queues.take(); // in this step, so that a stop does not leave it behind
+      // A stop does not leave the new row behind, but it waits for the retries.
+      const row = this.#checks.areRunning() ? undefined : await this.#queues.take();
       if (row) await this.#handleRow(row);
-    } else if (await this.#inbox.settle(event, delivery.attempt)) {
+    } else if (await delivery.keepDuring(this.#inbox.settle(event, delivery.attempt))) {
       delivery.ack();
     } else {
       delivery.nak(PAUSE);
@@ -98,6 +109,7 @@ export class Loop {
   }
 
   async #handleRow(row: Row): Promise<void> {
+    this.#inWork = row.event;
     try {
       const isSettled = await this.#inbox.settle(row.event, row.attempt, row.lock);
       if (isSettled) await this.#queues.delete(row);

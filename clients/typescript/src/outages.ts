@@ -5,6 +5,7 @@ import type { Broker } from "./broker.js";
 import type { Config } from "./config.js";
 import type { Database } from "./database.js";
 import { describe, SetupError } from "./errors.js";
+import { type Event, labelOf } from "./event.js";
 
 /** The loops share it, and it knows each by its connection. */
 export class Outages {
@@ -20,12 +21,13 @@ export class Outages {
   }
 
   /** Waits a second before a loop's next try, or throws if the error is no outage. */
-  async pause(db: Database, err: unknown): Promise<void> {
+  async pause(db: Database, err: unknown, event?: Event): Promise<void> {
     if (err instanceof SetupError) throw err;
     await this.#broker.checkOpen();
     this.#waiting.add(db);
     const [first] = this.#waiting;
-    if (db === first) this.#config.log.warn(`cannot consume, reconnecting: ${describe(err)}`);
+    const inWork = event ? `; ${labelOf(event)}` : "";
+    if (db === first) this.#config.log.warn(`cannot consume, reconnecting: ${describe(err)}${inWork}`);
     db.close();
     await sleep(1000);
   }

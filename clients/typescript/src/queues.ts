@@ -49,10 +49,15 @@ const COUNT_FAILURE = `UPDATE inbox_held SET attempts = attempts + 1 ${ROW}`;
 type Found = EventRow & { queue: string; place: string; attempts: number };
 type Searched = { count: number } & (Found | { queue: null });
 
-/** What the latest search of any loop has found. The loops share it. */
+/** The loops share it. */
 export class Backlog {
-  isFull = false;
+  /** As the latest search has counted them, with this replica's changes since. */
+  rows = 0;
   nextSearch = 0;
+
+  isFull(): boolean {
+    return this.rows >= MOST_ROWS;
+  }
 }
 
 /** The first row of a queue. */
@@ -97,6 +102,7 @@ export class Queues {
   async store(event: Event): Promise<void> {
     const queue = queueOf(event);
     await this.#db.bookkeeping(() => this.#db.query(STORE, this.#name, queue, ...toRow(event)));
+    this.#backlog.rows++;
     this.#nextQueue = queue;
   }
 
@@ -115,6 +121,7 @@ export class Queues {
 
   async delete(row: Row): Promise<void> {
     const hasMore = await this.#db.row(DELETE, ...this.#service, row.queue, row.place, row.event.id);
+    this.#backlog.rows--;
     this.#nextQueue = hasMore ? row.queue : undefined;
   }
 
@@ -139,7 +146,7 @@ export class Queues {
     const [found] = (await this.#db.query<Searched>(SEARCH, ...this.#service, this.#locks)).rows;
     const now = performance.now();
     this.#backlog.nextSearch = now + searchInterval(now - began);
-    this.#backlog.isFull = found.count >= MOST_ROWS;
+    this.#backlog.rows = found.count;
     const row = found.queue === null ? undefined : this.#rowOf(found);
     this.#mustSearch = row !== undefined; // a replica that has died leaves several
     return row;

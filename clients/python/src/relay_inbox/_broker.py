@@ -13,7 +13,7 @@ from nats.aio.client import Client
 from nats.js.errors import APIError
 
 from ._errors import SetupError, describe
-from ._tasks import cancel, start
+from ._tasks import cancel, spawn
 
 log = logging.getLogger("relay_inbox")
 
@@ -53,7 +53,7 @@ class Broker:
 
     async def close(self) -> None:
         """Send the last ack, unless the server is away."""
-        closing = start(self.client.close())
+        closing = spawn(self.client.close())
         try:
             await asyncio.wait([closing], timeout=2)
         finally:

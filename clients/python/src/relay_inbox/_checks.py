@@ -12,7 +12,7 @@ from ._history import History
 from ._inbox import Inbox
 from ._start import Start
 from ._tables import prepare_tables
-from ._tasks import start
+from ._tasks import spawn
 
 _EVERY_SECONDS = 5
 
@@ -49,7 +49,10 @@ class Checks:
     def are_due(self) -> bool:
         return time.monotonic() >= self._due
 
-    async def run(self, db: Database, inbox: Inbox) -> None:
+    def are_running(self) -> bool:
+        return self._running is not None and not self._running.done()
+
+    async def run_with_retries(self, db: Database, inbox: Inbox) -> None:
         """One loop runs the checks and the requested retries. The others wait, so that no new event overtakes those.
 
         They also share its error. If each tried in turn, each would wait out its own silent connection.
@@ -57,7 +60,7 @@ class Checks:
         await db.connect()  # a loop that gets no connection must not fail the others
         if self._running is None or self._running.done():
             self._due = 0
-            self._running = start(self._run(db, inbox))
+            self._running = spawn(self._run(db, inbox))
         await self._running
 
     async def _run(self, db: Database, inbox: Inbox) -> None:

@@ -4,11 +4,14 @@ import asyncio
 import math
 import secrets
 import socket
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import psycopg
+from psycopg.abc import Buffer
+from psycopg.adapt import Loader
 from psycopg.errors import InvalidParameterValue, UndefinedObject
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
@@ -20,6 +23,7 @@ from ._login import Login
 _Cursor = psycopg.AsyncCursor[tuple[Any, ...]]
 
 _DEADLINE_SECONDS = 12  # a proxy or a pooler keeps TCP alive in front of a silent server
+_IDLE_SECONDS = 5
 _GRACE_SECONDS = 5  # by which PostgreSQL's timeouts exceed those of the client
 
 # The commit must be on disk before the ack.
@@ -43,9 +47,13 @@ class Database:
         self._timeout = timeout
         self._connection: Connection | None = None
         self._can_watch_client = False
+        self._used_at = 0.0
         # A commit that waits for a synchronous standby outlives a hang-up. It holds this lock, and the next connection
         # waits for the lock, so a loop leaves at most one session behind.
         self._lock_commits = f"SELECT pg_advisory_xact_lock({secrets.randbits(63)})"
+
+    def is_idle(self) -> bool:
+        return time.monotonic() - self._used_at > _IDLE_SECONDS
 
     async def connect(self) -> Connection:
         if self._connection is None:
@@ -97,6 +105,7 @@ class Database:
         so a payload belongs in an open transaction.
         """
         connection = await self.connect()
+        self._used_at = time.monotonic()
         if connection.pgconn.transaction_status != TransactionStatus.IDLE:
             return await _send(connection, sql, values)
         statement = psycopg.AsyncClientCursor(connection).mogrify(sql, values or None)
@@ -144,6 +153,13 @@ async def _can_watch_client(connection: Connection) -> bool:
     return True
 
 
+class _TextLoader(Loader):
+    """With the encoding SQL_ASCII, psycopg would return text as bytes."""
+
+    def load(self, data: Buffer) -> str:
+        return bytes(data).decode(errors="replace")
+
+
 async def _send(connection: Connection, sql: str, values: tuple[object, ...] = ()) -> _Cursor:
     """Return the result of the last statement, or hang up at the deadline.
 
@@ -158,6 +174,8 @@ async def _send(connection: Connection, sql: str, values: tuple[object, ...] = (
             copy.shutdown(socket.SHUT_RDWR)
 
     cursor = psycopg.AsyncCursor(connection, row_factory=tuple_row)  # a handler may have changed the factories
+    if connection.pgconn.parameter_status(b"client_encoding") == b"SQL_ASCII":
+        cursor.adapters.register_loader("text", _TextLoader)
     deadline = asyncio.get_running_loop().call_later(_DEADLINE_SECONDS, hang_up)
     try:
         await cursor.execute(sql, values or None)

@@ -3,8 +3,9 @@
 The client's own fetch would take an event with a header Status for a status message.
 """
 
+import asyncio
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable
 from contextlib import asynccontextmanager, suppress
 
 import nats.errors
@@ -14,7 +15,9 @@ from nats.aio.subscription import Subscription
 from ._broker import SECOND, Broker
 from ._config import Config
 from ._event import Event, storable
+from ._tasks import cancel, spawn
 
+_PROGRESS_SECONDS = 3
 _PULL = json.dumps({"batch": 1, "expires": SECOND}).encode()
 _LONGEST_ID = 2000  # bytes; an entry of an index has at most 2704
 
@@ -27,6 +30,19 @@ class Delivery:
         self.attempt = msg.metadata.num_delivered
         self.stored_at = msg.metadata.timestamp
         self._msg = msg
+
+    async def keep_during(self, attempt: Awaitable[bool]) -> bool:
+        """Another replica could only wait for the claim of a slow handler, and each delivery would use up an attempt."""
+        progress = spawn(self._report_progress())
+        try:
+            return await attempt
+        finally:
+            cancel(progress)
+
+    async def _report_progress(self) -> None:
+        while True:
+            await asyncio.sleep(_PROGRESS_SECONDS)
+            await self._msg.in_progress()
 
     async def ack(self) -> None:
         await self._msg.ack()
@@ -54,6 +70,9 @@ class Deliveries:
         if answer.reply:
             return Delivery(answer)
         if (answer.headers or {}).get("Status") == "408":  # the request has expired
+            return None
+        if (answer.headers or {}).get("Description") == "Exceeded MaxWaiting":  # enough other loops are asking
+            await asyncio.sleep(1)
             return None
         raise nats.errors.Error(f"JetStream has refused a fetch: {answer.headers}")
 

@@ -31,7 +31,7 @@ class Event:
 
     @property
     def is_repaired(self) -> bool:
-        return "Relay-Repaired" in self.headers
+        return bool(self.headers.get("Relay-Repaired"))
 
     @property
     def committed_at(self) -> datetime | None:

@@ -13,7 +13,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 from ._attempt import Connection
 from ._errors import describe
-from ._tasks import cancel, start
+from ._tasks import cancel, spawn
 
 DatabaseURL = str | Callable[[], str | Awaitable[str]]
 
@@ -46,7 +46,7 @@ class Login:
 
 async def _ask(function: Callable[[], object]) -> dict[str, Any]:
     """The function may ask a store of secrets, so its error and its silence are outages."""
-    task = start(_call(function))
+    task = spawn(_call(function))
     try:
         await asyncio.wait([task], timeout=_URL_SECONDS)
     finally:

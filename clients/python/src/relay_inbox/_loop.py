@@ -10,6 +10,7 @@ from ._consumer import Consumer
 from ._database import Database, TakenError
 from ._deliveries import Deliveries, Delivery, subscribe
 from ._errors import OUTAGES
+from ._event import Event
 from ._inbox import Inbox
 from ._outages import Outages
 from ._prune import Pruner
@@ -43,31 +44,36 @@ class Loop:
         self._inbox = Inbox(config, db, replica.checks.access)
         self._queues = Queues(config, db, replica.checks.access, replica.backlog)
         self._pruner = Pruner(config.name, age, db, replica.consumer) if age and prunes else None
+        self._in_work: Event | None = None  # for the log of an outage
 
     async def run(self) -> None:
         while not self._stop.is_set():
             try:
                 await self._consume()
             except OUTAGES as err:
-                await self._replica.outages.pause(self._db, err)
+                await self._replica.outages.pause(self._db, err, self._in_work)
+                self._in_work = None
 
     async def _consume(self) -> None:
         """Both servers answer before the first fetch, so nobody counts up deliveries during an outage."""
-        await self._checks.run(self._db, self._inbox)
+        await self._checks.run_with_retries(self._db, self._inbox)
         self._replica.outages.resume(self._db)
         self._queues.search_next()
         async with subscribe(self._replica.config, self._replica.broker) as deliveries:
             while not self._stop.is_set():
                 await self._step(deliveries)
+                self._in_work = None
 
     async def _step(self, deliveries: Deliveries) -> None:
         if self._checks.are_due():
-            await self._checks.run(self._db, self._inbox)
+            await self._checks.run_with_retries(self._db, self._inbox)
+        elif self._db.is_idle():  # a broken connection must show before this loop has the one message in flight
+            await self._db.execute("SELECT")
         elif self._pruner and self._pruner.is_due():
             await self._pruner.step()
         elif row := await self._queues.take():
             await self._handle_row(row)
-        elif self._replica.backlog.is_full:
+        elif self._replica.backlog.is_full():
             await asyncio.sleep(_PAUSE_SECONDS)
         elif delivery := await deliveries.fetch():
             await self._handle_delivery(delivery)
@@ -75,20 +81,23 @@ class Loop:
     async def _handle_delivery(self, delivery: Delivery) -> None:
         """Answer JetStream after a transaction has ended. After an outage, the event comes again unanswered."""
         event = delivery.event
+        self._in_work = event
         if exclusion := await self._checks.start.excludes(delivery):
             await self._inbox.skip(event, exclusion)
             await delivery.ack()
         elif await self._queues.must_hold(event):
             await self._queues.store(event)
             await delivery.ack()
-            if row := await self._queues.take():  # in this step, so that a stop does not leave it behind
+            # A stop does not leave the new row behind, but it waits for the retries.
+            if not self._checks.are_running() and (row := await self._queues.take()):
                 await self._handle_row(row)
-        elif await self._inbox.settle(event, delivery.attempt):
+        elif await delivery.keep_during(self._inbox.settle(event, delivery.attempt)):
             await delivery.ack()
         else:
             await delivery.nak(_PAUSE_SECONDS)
 
     async def _handle_row(self, row: Row) -> None:
+        self._in_work = row.event
         try:
             is_settled = await self._inbox.settle(row.event, row.attempt, row.lock)
         except TakenError:

@@ -7,6 +7,7 @@ from ._broker import Broker
 from ._config import Config
 from ._database import Database
 from ._errors import describe
+from ._event import Event
 
 log = logging.getLogger("relay_inbox")
 
@@ -19,13 +20,13 @@ class Outages:
         self._broker = broker
         self._waiting = list(databases)  # the loops that do not consume, of which the first speaks for all
 
-    async def pause(self, db: Database, err: Exception) -> None:
+    async def pause(self, db: Database, err: Exception, event: Event | None = None) -> None:
         """Wait a second before a loop's next try, or raise if NATS has closed the connection for good."""
         self._broker.check_open()
         if db not in self._waiting:
             self._waiting.append(db)
         if db is self._waiting[0]:
-            log.warning("cannot consume, reconnecting: %s", describe(err))
+            log.warning("cannot consume, reconnecting: %s%s", describe(err), f"; {event.label}" if event else "")
         await db.close()
         await asyncio.sleep(1)
 

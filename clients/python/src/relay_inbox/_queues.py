@@ -53,10 +53,13 @@ _COUNT_FAILURE = f"UPDATE inbox_held SET attempts = attempts + 1 {_ROW}"
 
 @dataclass
 class Backlog:
-    """What the latest search of any loop has found. The loops share it."""
+    """The loops share it."""
 
-    is_full: bool = False
+    rows: int = 0  # as the latest search has counted them, with this replica's changes since
     next_search: float = 0
+
+    def is_full(self) -> bool:
+        return self.rows >= _MOST_ROWS
 
 
 @dataclass(frozen=True)
@@ -95,6 +98,7 @@ class Queues:
         queue = _queue_of(event)
         async with self._db.bookkeeping():
             await self._db.execute(_STORE, self._name, queue, *event.to_row())
+        self._backlog.rows += 1
         self._next_queue = queue
 
     async def take(self) -> Row | None:
@@ -110,6 +114,7 @@ class Queues:
     async def delete(self, row: Row) -> None:
         queue = (*self._service, row.queue)
         has_more = await self._db.row(_DELETE, *queue, row.place, row.event.id, *queue)
+        self._backlog.rows -= 1
         self._next_queue = row.queue if has_more else None
 
     async def put_back(self, row: Row, pause: float) -> None:
@@ -130,7 +135,7 @@ class Queues:
         rows, *found = await self._db.row(_SEARCH, *self._service, self._locks)
         now = time.monotonic()
         self._backlog.next_search = now + _search_interval(now - began)
-        self._backlog.is_full = rows >= _MOST_ROWS
+        self._backlog.rows = rows
         row = None if found[0] is None else self._row_of(tuple(found))
         self._must_search = row is not None  # a replica that has died leaves several
         return row

@@ -20,7 +20,7 @@ async def run_until(stop: asyncio.Event, work: _Work) -> None:
 
 
 async def _run(works: Iterable[_Work], return_when: str) -> None:
-    tasks = [start(work) for work in works]
+    tasks = [spawn(work) for work in works]
     try:
         done, _ = await asyncio.wait(tasks, return_when=return_when)
         for task in done:
@@ -31,7 +31,7 @@ async def _run(works: Iterable[_Work], return_when: str) -> None:
         await asyncio.wait(tasks)
 
 
-def start(work: _Work) -> asyncio.Task[object]:
+def spawn(work: _Work) -> asyncio.Task[object]:
     """Start a task whose error asyncio does not log if its owner has stopped waiting for it."""
     task = asyncio.create_task(work)
     task.add_done_callback(lambda _: task.cancelled() or task.exception())
