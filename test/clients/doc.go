@@ -1,15 +1,31 @@
-// Package clients is one suite for the packages in Python and TypeScript. It runs the service of testdata as a process,
-// under the NATS permissions of the production checklist, and counts effects in a table without a key. Its files are:
+// Package clients is one suite for the consumers in Python, TypeScript and Go. It runs a service as a process, under the
+// NATS permissions of the production checklist, and counts effects in a table without a key. Its files are:
 //
-//	suite      the list of cases, each of which runs in both languages
-//	site       the servers, replicas and events of one case
-//	handlers   what a handler gets, its mistakes, and dead letters
-//	faults     replicas and servers that freeze, die or fail over
-//	subjects   the filter, the start time, and messages without a handler
-//	setup      wrong arguments, tables and JetStream consumers
-//	prune      the deletion of old ids
-//	packaging  the wheel and the tarball, and the programs of the manual
-//	examples   the switch from a copied example, the rates and the memory
+//	suite            the lists of cases, by the languages and the concurrency that they run with
+//	site             the servers, replicas and events of one case
+//	goservice        the service in Go; testdata has the other two
+//	handlers         what a handler gets, its mistakes, and dead letters
+//	faults           replicas and servers that freeze, die or fail over
+//	standby          a synchronous standby that is away
+//	silence          connections that go silent, and statements that wait
+//	cancel           the cancellation of Python's serve
+//	callbacks        on_ready, and a function as the database's URL
+//	sources          two producers or two streams under one name
+//	subjects         the filter, the start time, and messages without a handler
+//	setup            wrong arguments, and other tables, roles and JetStream consumers
+//	prune            the deletion of old ids
+//	queues           concurrency, and its rows in inbox_held
+//	chaos            a seeded run of faults, with replicas of different concurrency
+//	procedure_*      the manual's steps that change a consumer, also beside an earlier release
+//	orms             poolOn and session_on, with transactions that overlap or fail
+//	application      instrumentation, listeners for rejections, long integers, and what a failure logs
+//	frameworks       the examples of the page on frameworks, with their probes and unit tests
+//	migration_tools  Alembic and drizzle-kit beside the inbox
+//	packaging        the wheel and the tarball, and the programs of the manual
+//	bundles          bundles of one file, import beside require, and Jest
+//	runtimes         Bun, and the oldest and a recent Python and Node.js
+//	examples         the switch from a copied example
+//	bench            the rates and the memory
 //
 // A language is skipped unless RELAY_TEST_PYTHON or RELAY_TEST_NODE_MODULES names its dependencies, as .ci/run does.
 package clients

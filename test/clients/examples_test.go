@@ -1,7 +1,6 @@
 package clients
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -70,69 +69,4 @@ func TestCopyOfAnExampleSwitchesToThePackage(t *testing.T) {
 			s.expectDead()
 		})
 	}
-}
-
-// BenchmarkExamples drains a backlog with each example, in turns with its version without the package. It reports the
-// medians: go test ./test/clients -run '^$' -bench Examples -benchtime 5x
-func BenchmarkExamples(b *testing.B) {
-	for language, example := range examples() {
-		b.Run(language, func(b *testing.B) {
-			plain := example(b, releases.Named(lastWithoutPackages).Unpack(b))
-			packaged := example(b, releases.WorkingTree)
-			var before, after []float64
-			for b.Loop() {
-				before = append(before, drain(b, plain, 3000, func(*sandbox.Process) {}))
-				after = append(after, drain(b, packaged, 3000, func(*sandbox.Process) {}))
-			}
-			slices.Sort(before)
-			slices.Sort(after)
-			b.ReportMetric(before[len(before)/2], "unguarded-events/s")
-			b.ReportMetric(after[len(after)/2], "events/s")
-		})
-	}
-}
-
-// BenchmarkMemory logs the resident memory after each tenth of 50 000 events:
-// go test ./test/clients -run '^$' -bench Memory -benchtime 1x
-func BenchmarkMemory(b *testing.B) {
-	for language, example := range examples() {
-		b.Run(language, func(b *testing.B) {
-			var mebibytes []int64
-			drain(b, example(b, releases.WorkingTree), 50_000, func(service *sandbox.Process) {
-				usage, err := service.Usage()
-				if err != nil {
-					b.Fatal(err)
-				}
-				mebibytes = append(mebibytes, usage.RSSBytes>>20)
-			})
-			b.Log("MiB:", mebibytes)
-		})
-	}
-}
-
-// drain lets an example ship a backlog of orders, and returns the events a second from its first claim to its last.
-func drain(b *testing.B, example program, events int, eachTenth func(*sandbox.Process)) (rate float64) {
-	b.Helper()
-	w := harness.New(b, harness.Config{DDL: []string{}, NoSlot: true})
-	for _, id := range fixture.EventIDs(1, events) {
-		m := order(id)
-		m.Subject = w.Subject("order.placed")
-		if _, err := w.JS.PublishMsg(b.Context(), m); err != nil {
-			b.Fatal(err)
-		}
-	}
-	service := example.start(b, "DATABASE_URL="+w.Database, "NATS_URL="+w.NC.ConnectedUrl(), "STREAM="+w.StreamName)
-	defer service.Close()
-	for tenth := 1; tenth <= 10; tenth++ {
-		sandbox.WaitFor(b, 10*harness.Limit, "the orders are shipped", func() (done bool, err error) {
-			err = w.Conn.QueryRow(b.Context(), `SELECT coalesce(max(n), 0) >= $1 FROM shipments`, events*tenth/10).Scan(&done)
-			return done, err
-		})
-		eachTenth(service)
-	}
-	const rateSQL = `SELECT count(*) / extract(epoch FROM max(processed_at) - min(processed_at))::float8 FROM processed_events`
-	if err := w.Conn.QueryRow(b.Context(), rateSQL).Scan(&rate); err != nil {
-		b.Fatal(err)
-	}
-	return rate
 }

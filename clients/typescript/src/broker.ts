@@ -61,6 +61,10 @@ export class Broker {
   async close(): Promise<void> {
     await Promise.race([this.client.flush().catch(() => {}), sleep(2000, undefined, { ref: false })]);
     await this.client.close();
+    // The client leaves the socket of a reconnection to a silent server open, which keeps the process alive.
+    // If these private names change, this does nothing.
+    const { protocol } = this.client as { protocol?: { transport?: { discard?: () => void } } };
+    protocol?.transport?.discard?.();
   }
 }
 
