@@ -240,7 +240,7 @@ func droppedTablesText(b *effects.Balance) string {
 	if b.Counts[effects.Unknown] == 0 && b.Counts[effects.Lost] == 0 {
 		return ""
 	}
-	return "  records are also missing after a migration tool has dropped the inbox's tables:\n" +
+	return "  first rule out that a migration tool has dropped the inbox's tables; in that case,\n" +
 		"  if the effects still exist, restore the tables, and neither redeliver nor recreate the consumer\n"
 }
 

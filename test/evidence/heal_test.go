@@ -44,6 +44,8 @@ func TestHeal(t *testing.T) {
 			harness.Says(s.T, "doctor", harness.Answer(s.World, "doctor"), "exact: track_commit_timestamp is on")
 			s.Exec(`ALTER TABLE outbox ALTER created_at SET DEFAULT now()`)
 			harness.Says(s.T, "doctor", harness.Answer(s.World, "doctor"), "exact between transactions:", "clock_timestamp()")
+			s.Exec(`ALTER TABLE outbox ALTER created_at SET DEFAULT clock_timestamp(), ALTER created_at TYPE timestamptz(3)`)
+			harness.Says(s.T, "doctor", harness.Answer(s.World, "doctor"), "exact between transactions:")
 		},
 		"a horizon without its receipts": func(s *fixture.Scene) {
 			deliverAudited(s, 3)

@@ -108,12 +108,13 @@ func Judge(f Facts) Refusal {
 			lines("give a clone its own stream; after a restore:", f.AdvanceSQL, f.RenumberSQL, fixRepair),
 		}},
 		{f.RolledBack > 0 && f.Lag > mostLag, Refusal{
-			Restore, fmt.Sprintf("this server was promoted without up to %d stored events, which span %s: "+
-				"it is a standby that was that far behind, a point-in-time recovery, or a clone", f.RolledBack, f.Lag.Round(time.Second)),
+			Restore, fmt.Sprintf("this server lacks up to %d stored events, which span %s: "+
+				"it is a promoted standby that was that far behind, a restore, a point-in-time recovery, or a clone",
+				f.RolledBack, f.Lag.Round(time.Second)),
 			lines("give a clone its own stream",
-				"after a point-in-time recovery, first follow docs/maintenance.md#restore-a-backup",
+				"after a restore or a recovery, first follow docs/maintenance.md#restore-a-backup",
 				"after a failover, make sure that the former primary stays down",
-				"then, after either a recovery or a failover:", f.AdvanceSQL, f.RenumberSQL, fixRepair),
+				"then, unless it is a clone:", f.AdvanceSQL, f.RenumberSQL, fixRepair),
 		}},
 		{f.RolledBack > 0 && f.Reissue, Refusal{
 			Reissue, fmt.Sprintf("the failover has rolled back up to %d stored events, whose numeric ids can be issued again", f.RolledBack),

@@ -36,10 +36,10 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-func TestLongRollbackNamesThePromotion(t *testing.T) {
+func TestLongRollbackNamesItsCauses(t *testing.T) {
 	t.Parallel()
 	got := Judge(Facts{RolledBack: 2, Lag: 66 * time.Second, AdvanceSQL: "SELECT setval();"})
-	for _, want := range []string{"was promoted", "span 1m6s", "a standby", "point-in-time", "clone", "failover:\nSELECT setval();"} {
+	for _, want := range []string{"span 1m6s", "promoted standby", "a restore", "point-in-time", "clone:\nSELECT setval();"} {
 		if !strings.Contains(got.Text+got.Fix, want) {
 			t.Errorf("%+v lacks %q", got, want)
 		}

@@ -25,12 +25,12 @@ func checkRepairOrder(ctx context.Context, conn *pgx.Conn, tables []rowset.Table
 	return l
 }
 
-// timesEachInsert reports whether the created_at of every table has clock_timestamp() in its default.
+// timesEachInsert reports whether the created_at of every table has microseconds, and clock_timestamp() in its default.
 func timesEachInsert(ctx context.Context, conn *pgx.Conn, tables []rowset.Table) (bool, error) {
 	const query = `SELECT count(*) FROM unnest($1::text[], $2::text[]) t (name, created)
 		JOIN pg_attribute ON attrelid = name::regclass AND attname = created
 		JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
-		WHERE strpos(pg_get_expr(adbin, adrelid), 'clock_timestamp()') > 0`
+		WHERE strpos(pg_get_expr(adbin, adrelid), 'clock_timestamp()') > 0 AND atttypmod IN (-1, 6)`
 	var names, columns []string
 	for _, t := range tables {
 		names = append(names, t.Table.SQL())
@@ -48,7 +48,7 @@ func repairOrderText(tables []rowset.Table, commitTimestamps, timed bool) string
 	within := ""
 	if !timed {
 		exact = "exact between transactions"
-		within = "; the order within a transaction needs serial ids, or a created_at with DEFAULT clock_timestamp()"
+		within = "; the order within a transaction needs serial ids, or a created_at with microseconds and DEFAULT clock_timestamp()"
 	}
 	advice := "track_commit_timestamp = on makes it " + exact + " (on every node, with a restart)"
 	unnumbered := func(t rowset.Table) bool { return t.Catalog.Column(t.Layout.Column(outbox.ColumnSequence)) == nil }
