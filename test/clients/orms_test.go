@@ -137,7 +137,7 @@ func poolOutcomes() outcomes {
 func bundleWithSecondPG(t *testing.T, service program) program {
 	t.Helper()
 	nested := filepath.Join(filepath.Dir(service.script), "node_modules", "relay-inbox", "node_modules")
-	defer os.RemoveAll(nested)
+	defer func() { _ = os.RemoveAll(nested) }()
 	for _, name := range []string{"pg", "pg-pool", "pg-protocol"} {
 		if err := os.CopyFS(filepath.Join(nested, name), os.DirFS(filepath.Join(sandbox.NodeModules(t), name))); err != nil {
 			t.Fatal(err)

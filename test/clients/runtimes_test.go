@@ -20,7 +20,8 @@ func TestRuntimes(t *testing.T) {
 			t.Parallel()
 			switch kind {
 			case "python3":
-				playRuntimeCases(t, python(t, "testdata/service.py").runBy(interpreter))
+				runCases(t, python(t, "testdata/service.py").runBy(interpreter), 1, runtimeCases())
+				onSite(t, "cancellations", python(t, "testdata/cancelled.py").runBy(interpreter), cancellations)
 			case "node":
 				playJavaScript(t, interpreter, "npx esbuild", "--test")
 			case "bun":
@@ -37,14 +38,8 @@ func (p program) runBy(interpreter string) program {
 	return p
 }
 
-func playRuntimeCases(t *testing.T, service program) {
-	for name, play := range runtimeCases() {
-		onSite(t, name, service, play)
-	}
-}
-
 func playJavaScript(t *testing.T, interpreter, bundler, testArgument string) {
-	playRuntimeCases(t, typescript(t, "testdata/service.mts").runBy(interpreter))
+	runCases(t, typescript(t, "testdata/service.mts").runBy(interpreter), 1, runtimeCases())
 	playBundles(t, typescript(t, "testdata/application.mts").runBy(interpreter))
 
 	orms := typescript(t, "testdata/orms.mts", "testdata/orms.prisma").runBy(interpreter)

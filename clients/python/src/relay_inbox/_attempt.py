@@ -72,9 +72,6 @@ def _follow(query: object) -> None:
         attempt.savepoints.follow(query)
 
 
-Cursor = psycopg.AsyncCursor
-
-
 def _guarded(factory: Any) -> Any:
     """Put the guards outside a class of cursors. Beneath an instrumentation's `async def`, they would need its await."""
     if not isinstance(factory, type) or "_has_guards" in vars(factory):

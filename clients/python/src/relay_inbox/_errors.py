@@ -41,6 +41,8 @@ def _with_causes(err: BaseException | None) -> str:
     while err is not None and err not in chain:
         chain.append(err)
         err = err.__cause__
+        if isinstance(err, asyncio.CancelledError):  # the cause of each timeout in asyncio
+            break
     words: list[str] = []
     for link in chain:
         text = str(link)
