@@ -52,7 +52,7 @@ func restartWithoutStandby(s *site) {
 	s.Must(proxy.Refuse(ctx, false))
 	commits := min(s.concurrency, 2) // with a queue, one loop handles the row, and another stores it again
 	sandbox.WaitFor(s.T, 2*harness.Limit, "the duplicate waits, or is acked", func() (bool, error) {
-		info, err := consumer.Info(ctx)
+		info, err := consumer.Info(s.T.Context())
 		isAcked := err == nil && info.NumAckPending == 0
 		return isAcked || s.Text(waitingCommits+` >= $1`, commits) == "true", err
 	})

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) {
 	if slices.Contains(os.Args, goScript) {
-		os.Exit(serveInGo())
+		os.Exit(serveInGo()) //nolint:forbidigo // this is the main function of that service
 	}
 	os.Exit(harness.Run(m))
 }

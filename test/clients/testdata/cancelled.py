@@ -4,7 +4,33 @@ import asyncio
 import os
 import time
 
-from relay_inbox import serve
+from relay_inbox import Handler, serve
+
+
+def start(handle: Handler) -> asyncio.Task[None]:
+    env = os.environ
+    return asyncio.create_task(
+        serve(name="shipping", database_url=env["DATABASE_URL"], nats_url=env["NATS_URL"], handlers={">": handle})
+    )
+
+
+async def cancel_in_handler() -> None:
+    running = asyncio.Event()
+    cleaned_up = asyncio.Event()
+
+    async def handle(*_: object) -> None:
+        running.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(2)
+            cleaned_up.set()
+
+    task = start(handle)
+    await running.wait()
+    task.cancel()
+    await asyncio.wait([task])
+    assert cleaned_up.is_set()
 
 
 async def cancel_after(turns: int) -> None:
@@ -13,10 +39,7 @@ async def cancel_after(turns: int) -> None:
     async def handle(*_: object) -> None:
         handled.set()
 
-    env = os.environ
-    task = asyncio.create_task(
-        serve(name="shipping", database_url=env["DATABASE_URL"], nats_url=env["NATS_URL"], handlers={">": handle})
-    )
+    task = start(handle)
     await handled.wait()
     for _ in range(turns):
         time.sleep(0.002)  # noqa: ASYNC251 - a server's answer then arrives within one turn
@@ -29,5 +52,6 @@ async def cancel_after(turns: int) -> None:
     print("serve has ended", flush=True)
 
 
+asyncio.run(cancel_in_handler())
 for turns in range(40):
     asyncio.run(cancel_after(turns))

@@ -16,7 +16,7 @@ from psycopg.errors import InvalidParameterValue, UndefinedObject
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
-from ._attempt import Connection
+from ._connection import Connection
 from ._errors import AttemptError, describe
 from ._login import Login
 

@@ -5,9 +5,10 @@ import logging
 from dataclasses import replace
 
 from ._access import Access
-from ._attempt import Connection, call_handler
+from ._attempt import call_handler
 from ._claims import Claims
 from ._config import Config
+from ._connection import Connection
 from ._database import Database
 from ._dead import DeadLetters
 from ._errors import AttemptError, PermanentError

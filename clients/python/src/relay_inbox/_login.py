@@ -11,7 +11,7 @@ from typing import Any
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from ._attempt import Connection
+from ._connection import Connection
 from ._errors import describe
 from ._tasks import cancel, spawn
 

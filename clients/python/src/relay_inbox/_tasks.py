@@ -42,3 +42,18 @@ def cancel(task: asyncio.Task[object]) -> None:
     """Cancel a task until it ends. nats-py can swallow a cancellation, and so can wait_for before Python 3.12."""
     if task.cancel():
         task.get_loop().call_later(_CANCEL_AGAIN_SECONDS, cancel, task)
+
+
+async def end(tasks: set[asyncio.Task[object]], seconds: float) -> None:
+    """Cancel a handler's tasks once, and give them time to clean up, even if the caller is cancelled meanwhile."""
+    for task in tasks:
+        task.cancel()
+    ending = spawn(asyncio.wait(tasks, timeout=seconds))
+    cancellation = None
+    while not ending.done():
+        try:
+            await asyncio.wait([ending])
+        except asyncio.CancelledError as err:
+            cancellation = err
+    if cancellation:
+        raise cancellation

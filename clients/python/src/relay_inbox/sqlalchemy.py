@@ -13,7 +13,7 @@ from psycopg.rows import tuple_row
 from sqlalchemy import NullPool
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
-from ._attempt import must_finish
+from ._connection import must_finish
 from ._savepoints import sender
 
 __all__ = ["session_on"]
