@@ -130,6 +130,8 @@ func timeouts(s *site) {
 	s.replica("ATTEMPTS=1", "TIMEOUT=1")
 	s.expectEffects()
 	s.expectRows(`SELECT event_id FROM inbox_dead WHERE reason LIKE '%exceeded its timeout%' ORDER BY stream_sequence`, slow...)
+	reason := s.Text(`SELECT reason FROM inbox_dead WHERE event_id = 'waits at the gate'`)
+	harness.Says(s.T, "the reason", reason, "has not answered its statement")
 }
 
 // Text that is not ASCII and a header Status reach the handler, also through a dead letter. No message blocks the next.

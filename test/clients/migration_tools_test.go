@@ -31,7 +31,8 @@ with create_engine("postgresql+psycopg:" + sys.argv[1].partition(":")[2]).connec
     print(render_python_code(produce_migrations(context, MetaData()).upgrade_ops))`
 	migration := harness.Execute(s.T, s.T.TempDir(), s.service.interpreter, "-c", script, url)
 	harness.Says(s.T, "the migration", migration, "drop_table('effects'")
-	return strings.Contains(migration, "processed_events") || strings.Contains(migration, "inbox")
+	return strings.Contains(migration, "processed_events") || strings.Contains(migration, "inbox") ||
+		strings.Contains(migration, "outbox")
 }
 
 func TestAlembicLeavesTheInbox(t *testing.T) {
@@ -49,6 +50,7 @@ func TestAlembicLeavesTheInbox(t *testing.T) {
 		t.Error("the page warns needlessly of giving Alembic the service's URL")
 	}
 	s.Exec(inbox.DDL()) // a second inbox, in public
+	s.MustDo("outbox", "create")
 	if alembicDropsTheInbox(s, s.Database+inboxFirst, "include_name=include_name, include_schemas=True") {
 		t.Error("the page's filter does not protect the inbox")
 	}

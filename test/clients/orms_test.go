@@ -130,7 +130,7 @@ func TestPoolOn(t *testing.T) {
 }
 
 func poolOutcomes() outcomes {
-	return outcomes{"asks for the same level": takesEffect, "uses the outer client": takesEffect}
+	return outcomes{"asks for the same level": takesEffect, "uses the outer client": takesEffect, "writes on after its rollback": takesEffect}
 }
 
 // bundleWithSecondPG returns a minified bundle in which the package and the ORMs have different copies of pg.

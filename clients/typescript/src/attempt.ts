@@ -35,7 +35,8 @@ export class Attempt {
     // A handler that blocks the event loop beats the timer. If it has outlasted the idle timeout, its connection is
     // broken, which must not pass for an outage.
     if (outcome.kind === "late" || performance.now() > deadline) {
-      throw new AttemptError(`the handler has exceeded its timeout of ${timeout} ms`);
+      const waiting = this.#connection.isWaiting() ? ", and PostgreSQL has not answered its statement" : "";
+      throw new AttemptError(`the handler has exceeded its timeout of ${timeout} ms${waiting}`);
     }
     if (this.#connection.outage) throw this.#connection.outage;
     if (outcome.kind === "threw") throw this.#failure(describe(outcome.cause), outcome.cause);

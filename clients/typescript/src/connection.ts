@@ -27,6 +27,10 @@ export class Connection {
     this.#log = log;
   }
 
+  isWaiting(): boolean {
+    return this.#unfinished > 0;
+  }
+
   /** Refuses all further statements. */
   end(handler: "returned" | "failed"): void {
     this.#end = handler;
@@ -34,7 +38,7 @@ export class Connection {
 
   /** Says why the transaction of a handler that has returned must not commit. */
   faultOfTransaction(): string | undefined {
-    if (this.#unfinished > 0) return "the handler has returned before its statements had run: await each of them";
+    if (this.isWaiting()) return "the handler has returned before its statements had run: await each of them";
     if (this.unsent) return `a statement has failed in pg: ${describe(this.unsent)}`;
     const status = this.#client.getTransactionStatus();
     if (status === "E") {

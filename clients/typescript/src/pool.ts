@@ -33,6 +33,8 @@ type Callback = (err: unknown, result?: pg.QueryResult) => void;
 class BorrowedClient extends EventEmitter {
   readonly #tx: Transaction;
   #endTurn: (() => void) | undefined; // while its transaction is open
+  #isRollingBack = false;
+  #isReleased = false;
 
   constructor(tx: Transaction) {
     super();
@@ -44,8 +46,8 @@ class BorrowedClient extends EventEmitter {
   }
 
   end(done?: () => void): void {
-    this.#endTurn?.();
-    this.#endTurn = undefined;
+    this.#isReleased = true;
+    this.#passTurn();
     done?.();
   }
 
@@ -59,6 +61,10 @@ class BorrowedClient extends EventEmitter {
   }
 
   #run(statement: pg.QueryConfig, values?: unknown[]): Promise<pg.QueryResult> {
+    // After a transaction's timeout, Prisma still sends the rest of a nested write, which would commit with the event.
+    if (this.#isRollingBack || this.#isReleased) {
+      return Promise.reject(new Error("this transaction of the ORM has ended, so the statement is refused"));
+    }
     if (this.#endTurn) {
       if (COMMIT.test(statement.text)) return this.#commit();
       if (ROLLBACK.test(statement.text)) return this.#rollBack();
@@ -77,7 +83,7 @@ class BorrowedClient extends EventEmitter {
       if (modes) await this.#send({ text: `SET TRANSACTION ${modes}` });
       return result;
     } catch (err) {
-      this.end(); // Drizzle does not release a client whose BEGIN has failed
+      this.#passTurn(); // Drizzle does not release a client whose BEGIN has failed
       throw err;
     }
   }
@@ -91,16 +97,26 @@ class BorrowedClient extends EventEmitter {
     await earlier;
   }
 
+  #passTurn(): void {
+    this.#endTurn?.();
+    this.#endTurn = undefined;
+  }
+
   /** If this fails, the turn lasts until the ORM rolls back or releases the client. */
   async #commit(): Promise<pg.QueryResult> {
     const result = await this.#send({ text: "RELEASE inbox_orm" });
-    this.end();
+    this.#passTurn();
     return result;
   }
 
   async #rollBack(): Promise<pg.QueryResult> {
-    await this.#send({ text: "ROLLBACK TO inbox_orm" });
-    return this.#commit();
+    this.#isRollingBack = true;
+    try {
+      await this.#send({ text: "ROLLBACK TO inbox_orm" });
+      return await this.#commit();
+    } finally {
+      this.#isRollingBack = false;
+    }
   }
 
   #send(statement: pg.QueryConfig, values?: unknown[]): Promise<pg.QueryResult> {

@@ -62,6 +62,16 @@ async function writeAndFail(db: Effects, meanwhile: () => Promise<unknown>): Pro
   });
 }
 
+/** Prisma does this if a transaction's timeout interrupts a nested write. */
+async function writeAfterRollback(client: pg.PoolClient, id: string): Promise<void> {
+  const write = (): Promise<unknown> =>
+    client.query("INSERT INTO effects (id, seen) VALUES ($1, 'undone')", [id]).catch(ignore);
+  await client.query("BEGIN");
+  await Promise.all([client.query("ROLLBACK"), write()]);
+  client.release();
+  await write();
+}
+
 let token: Promise<void> | undefined;
 
 /** Lets the concurrent handlers go on in one tick, as a cached login does. */
@@ -110,6 +120,9 @@ async function play(db: Effects, tx: Transaction, id: string): Promise<unknown> 
       return commit("serializable").catch(ignore);
     case "asks for the same level":
       return commit("read committed");
+    case "writes on after its rollback":
+      await writeAfterRollback(await poolOn(tx).connect(), id);
+      return commit();
     case "uses the outer client":
       return db.transaction(() => db.write("kept"));
     case "begins on the outer client":

@@ -40,6 +40,8 @@ async def call_handler(tx: Connection, handler: Handler, message: Message, timeo
         # A handler that blocks the event loop is done by now. If it has outlasted the idle timeout, its connection is
         # broken, which must not pass for an outage.
         if not task.done() or time.monotonic() > deadline:
+            if attempt.waiting:
+                late.args = (f"{late}, and PostgreSQL has not answered its statement",)
             raise late
         _judge(tx, attempt, task)
     except BaseException:

@@ -69,12 +69,15 @@ class Deliveries:
             return None
         if answer.reply:
             return Delivery(answer)
-        if (answer.headers or {}).get("Status") == "408":  # the request has expired
+        headers = answer.headers or {}
+        status = headers.get("Status")
+        description = headers.get("Description", "")
+        if status == "408":  # the request has expired
             return None
-        if (answer.headers or {}).get("Description") == "Exceeded MaxWaiting":  # enough other loops are asking
+        if description == "Exceeded MaxWaiting":  # enough other loops are asking
             await asyncio.sleep(1)
             return None
-        raise nats.errors.Error(f"JetStream has refused a fetch: {answer.headers}")
+        raise nats.errors.Error(f"JetStream has refused a fetch: {status} {description}")
 
 
 @asynccontextmanager

@@ -40,8 +40,11 @@ class Login:
 
     async def connect(self) -> Connection:
         parameters = await _ask(self._url) if callable(self._url) else _parameters_of(self._url)
-        # A pooler can run each transaction in another session, which lacks the prepared statements.
-        return await Connection.connect(autocommit=True, prepare_threshold=None, **parameters)
+        try:
+            # A pooler can run each transaction in another session, which lacks the prepared statements.
+            return await Connection.connect(autocommit=True, prepare_threshold=None, **parameters)
+        except psycopg.errors.ConnectionTimeout as err:  # its own words name no server
+            raise TimeoutError("PostgreSQL has not answered the login") from err
 
 
 async def _ask(function: Callable[[], object]) -> dict[str, Any]:
