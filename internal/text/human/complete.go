@@ -15,6 +15,9 @@ type Flag struct {
 
 // suits reports whether a call takes the flag, and lacks it.
 func (f Flag) suits(call Invocation) bool {
+	if call.Is("explain") { // it asks no server, and would take a flag for a part of its code
+		return false
+	}
 	if f.Command != "" && !call.Is(f.Command) {
 		return false
 	}
