@@ -244,7 +244,7 @@ func (c Consumer) explainStandstill(name string) (why, fix string) {
 	}
 	// A service with one event in flight has no pull request while its handler runs. Only its deliveries show it.
 	if sinceDelivery := c.At.Sub(c.info.Delivered.Last); sinceDelivery < longestAttempt {
-		why = fmt.Sprintf("a process got a message %s ago, and has not acked it", human.Span(sinceDelivery))
+		why = fmt.Sprintf("a process was working on a message %s ago, and has not acked it", human.Span(sinceDelivery))
 		return why + c.oldestText(), "see the log of its service: the event's handler hangs or keeps failing, " +
 			"unless the service has just stopped"
 	}

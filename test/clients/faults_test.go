@@ -33,7 +33,7 @@ func hungReplica(s *site) {
 	s.publish("hangs")
 	hung := s.replica("TIMEOUT=3600")
 	s.Await(hasWritten)
-	s.replica(cured)
+	s.awaitLog(s.replica(cured), ready)
 	s.awaitLog(hung, "a handler is slow")
 	consumer, err := s.JS.Consumer(s.T.Context(), "OUTBOX", "shipping")
 	s.Must(err)

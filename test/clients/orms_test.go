@@ -130,7 +130,10 @@ func TestPoolOn(t *testing.T) {
 }
 
 func poolOutcomes() outcomes {
-	return outcomes{"asks for the same level": takesEffect, "uses the outer client": takesEffect, "writes on after its rollback": takesEffect}
+	return outcomes{
+		"asks for the same level": takesEffect, "uses the outer client": takesEffect,
+		"writes on after its rollback": takesEffect, "writes on after its commit": takesEffect,
+	}
 }
 
 // bundleWithSecondPG returns a minified bundle in which the package and the ORMs have different copies of pg.

@@ -51,6 +51,20 @@ func (o *operator) migrationOfOneSubject() {
 	o.afterTheMigration("SUBJECTS=" + placed)
 }
 
+// The old consumer has committed an effect without acking its message, so only the copied id protects that event.
+func (o *operator) migrationWithEqualIDs() {
+	o.owe(placed, 3)
+	o.runOwnConsumer()
+	unacked := o.owe(placed, 3)[0]
+	o.Exec(`INSERT INTO effects (id) VALUES ($1)`, unacked)
+	o.Exec(`TRUNCATE processed_events; INSERT INTO processed_events SELECT id FROM effects`)
+	o.migrate()
+	steps := o.steps("from-a-consumer.md", "Migrate")
+	o.paste(o.block(steps, "name=shipping"), o.block(steps, "FROM processed_events_old"))
+	o.add("SUBJECTS=" + placed)
+	o.expectOwed()
+}
+
 // With a start time and several subjects, NATS can skip the waiting messages of one of them.
 func (o *operator) migrationOfTwoSubjects() {
 	o.owe(cancelled, 6)

@@ -116,10 +116,11 @@ export class Database {
    */
   async query<Row extends pg.QueryResultRow>(text: string, ...values: unknown[]): Promise<pg.QueryResult<Row>> {
     const client = await this.connect();
-    this.#usedAt = performance.now();
     if (client.getTransactionStatus() !== "I") return send(client, text, values);
     const statement = text.replace(/\$(\d+)/g, (_, n) => literalOf(values[n - 1]));
-    return send(client, `${READ_COMMITTED}; ${this.#limits(DEADLINE)}; ${statement}`);
+    const result = await send(client, `${READ_COMMITTED}; ${this.#limits(DEADLINE)}; ${statement}`);
+    this.#usedAt = performance.now();
+    return result;
   }
 
   /** Returns the first row, if there is one. */

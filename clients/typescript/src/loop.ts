@@ -76,9 +76,9 @@ export class Loop {
   }
 
   async #step(deliveries: Deliveries): Promise<void> {
-    if (this.#checks.areDue()) return this.#checks.runWithRetries(this.#db, this.#inbox);
     // A broken connection must show before this loop has the one message in flight.
     if (this.#db.isIdle()) await this.#db.query("SELECT");
+    if (this.#checks.areDue()) return this.#checks.runWithRetries(this.#db, this.#inbox);
     if (this.#pruner?.isDue()) return this.#pruner.step();
     const row = await this.#queues.take();
     if (row) return this.#handleRow(row);

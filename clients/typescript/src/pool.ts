@@ -4,6 +4,7 @@ import { EventEmitter } from "node:events";
 import pg from "pg";
 import type { Transaction } from "./message.js";
 import { SENDER, type Statement } from "./savepoints.js";
+import { tolerateUnhandled } from "./unhandled.js";
 
 const BEGIN = /^\s*(?:begin(?: work| transaction)?|start transaction)\b\s*([a-z ,]*)[;\s]*$/i;
 const COMMIT = /^\s*commit[;\s]*$/i;
@@ -33,7 +34,7 @@ type Callback = (err: unknown, result?: pg.QueryResult) => void;
 class BorrowedClient extends EventEmitter {
   readonly #tx: Transaction;
   #endTurn: (() => void) | undefined; // while its transaction is open
-  #isRollingBack = false;
+  #rollback: "running" | "done" | undefined; // of its latest transaction
   #isReleased = false;
 
   constructor(tx: Transaction) {
@@ -62,8 +63,10 @@ class BorrowedClient extends EventEmitter {
 
   #run(statement: pg.QueryConfig, values?: unknown[]): Promise<pg.QueryResult> {
     // After a transaction's timeout, Prisma still sends the rest of a nested write, which would commit with the event.
-    if (this.#isRollingBack || this.#isReleased) {
-      return Promise.reject(new Error("this transaction of the ORM has ended, so the statement is refused"));
+    const followsRollback = this.#rollback === "running" || (this.#rollback === "done" && this.#isReleased);
+    if (followsRollback) {
+      const refusal = new Error("this transaction of the ORM is rolled back, so the statement is refused");
+      return Promise.reject(refusal).catch(tolerateUnhandled);
     }
     if (this.#endTurn) {
       if (COMMIT.test(statement.text)) return this.#commit();
@@ -76,6 +79,7 @@ class BorrowedClient extends EventEmitter {
   }
 
   async #begin(modes: string): Promise<pg.QueryResult> {
+    this.#rollback = undefined;
     await this.#awaitTurn();
     try {
       const result = await this.#send({ text: "SAVEPOINT inbox_orm" });
@@ -110,12 +114,12 @@ class BorrowedClient extends EventEmitter {
   }
 
   async #rollBack(): Promise<pg.QueryResult> {
-    this.#isRollingBack = true;
+    this.#rollback = "running";
     try {
       await this.#send({ text: "ROLLBACK TO inbox_orm" });
       return await this.#commit();
     } finally {
-      this.#isRollingBack = false;
+      this.#rollback = "done";
     }
   }
 

@@ -64,12 +64,18 @@ async function writeAndFail(db: Effects, meanwhile: () => Promise<unknown>): Pro
 
 /** Prisma does this if a transaction's timeout interrupts a nested write. */
 async function writeAfterRollback(client: pg.PoolClient, id: string): Promise<void> {
-  const write = (): Promise<unknown> =>
-    client.query("INSERT INTO effects (id, seen) VALUES ($1, 'undone')", [id]).catch(ignore);
+  const write = (): Promise<unknown> => client.query("INSERT INTO effects (id, seen) VALUES ($1, 'undone')", [id]);
   await client.query("BEGIN");
-  await Promise.all([client.query("ROLLBACK"), write()]);
+  await Promise.allSettled([client.query("ROLLBACK"), write()]);
   client.release();
-  await write();
+  void write(); // its rejection must not end the process
+}
+
+async function writeAfterCommit(client: pg.PoolClient, id: string): Promise<void> {
+  await client.query("BEGIN");
+  await client.query("COMMIT");
+  client.release();
+  await client.query("INSERT INTO effects (id, seen) VALUES ($1, 'kept')", [id]);
 }
 
 let token: Promise<void> | undefined;
@@ -123,6 +129,8 @@ async function play(db: Effects, tx: Transaction, id: string): Promise<unknown> 
     case "writes on after its rollback":
       await writeAfterRollback(await poolOn(tx).connect(), id);
       return commit();
+    case "writes on after its commit":
+      return writeAfterCommit(await poolOn(tx).connect(), id);
     case "uses the outer client":
       return db.transaction(() => db.write("kept"));
     case "begins on the outer client":

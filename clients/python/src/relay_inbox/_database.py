@@ -105,11 +105,12 @@ class Database:
         so a payload belongs in an open transaction.
         """
         connection = await self.connect()
-        self._used_at = time.monotonic()
         if connection.pgconn.transaction_status != TransactionStatus.IDLE:
             return await _send(connection, sql, values)
         statement = psycopg.AsyncClientCursor(connection).mogrify(sql, values or None)
-        return await _send(connection, f"{_READ_COMMITTED}; {self._limits(_DEADLINE_SECONDS)}; {statement}")
+        cursor = await _send(connection, f"{_READ_COMMITTED}; {self._limits(_DEADLINE_SECONDS)}; {statement}")
+        self._used_at = time.monotonic()
+        return cursor
 
     async def row(self, sql: str, *values: object) -> tuple[Any, ...]:
         """Return the first row, or an empty tuple."""

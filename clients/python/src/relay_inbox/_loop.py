@@ -65,10 +65,10 @@ class Loop:
                 self._in_work = None
 
     async def _step(self, deliveries: Deliveries) -> None:
+        if self._db.is_idle():  # a broken connection must show before this loop has the one message in flight
+            await self._db.execute("SELECT")
         if self._checks.are_due():
             await self._checks.run_with_retries(self._db, self._inbox)
-        elif self._db.is_idle():  # a broken connection must show before this loop has the one message in flight
-            await self._db.execute("SELECT")
         elif self._pruner and self._pruner.is_due():
             await self._pruner.step()
         elif row := await self._queues.take():
