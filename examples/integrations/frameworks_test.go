@@ -188,7 +188,7 @@ func TestFastStreamWaitsForTheStandbyAtADuplicate(t *testing.T) {
 	check(t, err)
 	t.Cleanup(func() { _ = p.Close() })
 	sandbox.WaitFor(t, time.Minute, "the duplicate's commit waits", func() (bool, error) {
-		if consumer, err := js.Consumer(ctx, "OUTBOX", "shipping"); err == nil && consumer.CachedInfo().AckFloor.Stream > 0 {
+		if consumer, err := js.Consumer(t.Context(), "OUTBOX", "shipping"); err == nil && consumer.CachedInfo().AckFloor.Stream > 0 {
 			t.Fatal("the duplicate is acked, although no standby has its claim")
 		}
 		return count(t, db, `pg_stat_activity WHERE wait_event = 'SyncRep'`) == 1, nil

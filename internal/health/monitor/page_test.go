@@ -207,7 +207,7 @@ func TestRunbookPage(t *testing.T) {
 			t.Errorf("the link to %s is broken", href)
 		}
 	})
-	if len(doc.find("table")) != 4 || answer.Header().Get("Content-Security-Policy") == "" {
+	if len(doc.find("table")) != 5 || answer.Header().Get("Content-Security-Policy") == "" {
 		t.Errorf("%d tables, %v", len(doc.find("table")), answer.Header())
 	}
 }
