@@ -66,7 +66,9 @@ class BorrowedClient extends EventEmitter {
     const followsRollback = this.#rollback === "running" || (this.#rollback === "done" && this.#isReleased);
     if (followsRollback) {
       const refusal = new Error("this transaction of the ORM is rolled back, so the statement is refused");
-      return Promise.reject(refusal).catch(tolerateUnhandled);
+      const refused = Promise.reject(refusal).catch(tolerateUnhandled);
+      refused.catch(() => {}); // as for tx.query, because the application's own listener for rejections might exit
+      return refused;
     }
     if (this.#endTurn) {
       if (COMMIT.test(statement.text)) return this.#commit();
