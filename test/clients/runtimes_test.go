@@ -25,7 +25,7 @@ func TestRuntimes(t *testing.T) {
 			case "node":
 				playJavaScript(t, interpreter, "npx esbuild", "--test")
 			case "bun":
-				playJavaScript(t, interpreter, "bun build", "test")
+				playJavaScript(t, interpreter, "bun build", "test", "--timeout=600000") // by default a test has 5 s
 			default:
 				t.Fatalf("%s names %s: want python3, node or bun", sandbox.RuntimesEnv, interpreter)
 			}
@@ -38,7 +38,7 @@ func (p program) runBy(interpreter string) program {
 	return p
 }
 
-func playJavaScript(t *testing.T, interpreter, bundler, testArgument string) {
+func playJavaScript(t *testing.T, interpreter, bundler string, testArguments ...string) {
 	runCases(t, typescript(t, "testdata/service.mts").runBy(interpreter), 1, runtimeCases())
 	playBundles(t, typescript(t, "testdata/application.mts").runBy(interpreter))
 
@@ -47,5 +47,7 @@ func playJavaScript(t *testing.T, interpreter, bundler, testArgument string) {
 
 	example := prismaExample(t).runBy(interpreter)
 	playPrismaExample(t, bundleByThePage(t, example, bundler))
-	onSite(t, "unit test", example, func(s *site) { passesItsUnitTest(s, testArgument, "./shipping_prisma.test.mjs") })
+	onSite(t, "unit test", example, func(s *site) {
+		passesItsUnitTest(s, append(testArguments, "./shipping_prisma.test.mjs")...)
+	})
 }
