@@ -15,7 +15,7 @@ type Flag struct {
 
 // suits reports whether a call takes the flag, and lacks it.
 func (f Flag) suits(call Invocation) bool {
-	if call.Is("explain") { // it asks no server, and would take a flag for a part of its code
+	if call.Is("explain") && call.Operand != "" { // it would take a flag after the code for a part of that code
 		return false
 	}
 	if f.Command != "" && !call.Is(f.Command) {
