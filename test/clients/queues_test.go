@@ -83,6 +83,28 @@ func failingEventKeepsItsRow(s *site) {
 	s.expectRows(`SELECT id FROM effects`, "passes")
 }
 
+// A failure ends its session, so the row has no lock until that loop has logged in again.
+func slowLoginAfterAFailure(s *site) {
+	s.publishOf("a", "fails", "fails")
+	s.publishOf("b", "is permanent", "is permanent")
+	s.replica("ATTEMPTS=3", "LOGIN_MS=2000")
+	s.awaitIdle()
+	s.expectRows(`SELECT event_id || ' ' || attempts FROM inbox_dead ORDER BY 1`, "fails 3", "is permanent 1")
+	s.expectRows(`SELECT last_value || ' calls' FROM effects_n_seq`, "4 calls")
+}
+
+// Another replica can take the row during that login. If both counted, the dead letter would come before its time.
+func repeatedAttemptCountsOnce(s *site) {
+	s.Exec(closeGate)
+	s.publish("waits at the gate")
+	s.replica("TIMEOUT=3600")
+	s.Await(`EXISTS (SELECT ` + atTheGate + `)`)
+	s.Exec(`UPDATE inbox_held SET attempts = 1`)
+	s.Exec(`SELECT pg_cancel_backend(pid) ` + atTheGate)
+	s.Await(`(SELECT last_value FROM effects_n_seq) = 2`)
+	s.expectRows(`SELECT attempts::text FROM inbox_held`, "1")
+}
+
 // More orders than loops fail until their customer exists, whose row is the last.
 func dependentAggregates(s *site) {
 	s.Exec(inbox.DDL())
@@ -151,6 +173,16 @@ func serializableRole(s *site) {
 	s.awaitIdle()
 	s.expectRows(`SELECT count(*)::text FROM effects WHERE level = 'serializable'`, "100")
 	s.expectLines(replica, "could not serialize", 0)
+}
+
+// The look-ups in inbox_held steer the planner, also inside the handler's transaction.
+func plannerSettings(s *site) {
+	s.Exec(`ALTER TABLE effects ADD settings text
+		DEFAULT current_setting('enable_sort') || ' ' || current_setting('enable_indexscan')`)
+	s.publish("works")
+	s.replica()
+	s.expectEffects("works")
+	s.expectRows(`SELECT settings FROM effects`, "on on")
 }
 
 // Under an old snapshot, as during pg_dump, the deleted rows stay, and an event must not read them all.

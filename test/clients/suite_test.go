@@ -130,6 +130,7 @@ func guardCases() cases {
 		"start time":                   func(s *site) { startTime(s, placed) },
 		"start time of two subjects":   func(s *site) { startTime(s, placed+" "+cancelled) },
 		"prune":                        pruneWaitsForARepairsCopy,
+		"planner's settings":           plannerSettings,
 		"slow commit":                  slowCommit,
 		"sessions behind a lock":       sessionsBehindALock,
 		"sessions without the standby": sessionsWithoutStandby,
@@ -172,6 +173,7 @@ func setupCases() cases {
 		"URL's function hangs":      urlFunctionHangs,
 		"log of a failure":          logOfAFailure,
 		"default drains the queues": defaultDrainsQueues,
+		"old snapshot":              oldSnapshot,
 	}
 }
 
@@ -180,6 +182,8 @@ func queueCases() cases {
 	return cases{
 		"aggregates run at once":   aggregatesRunAtOnce,
 		"failing event":            failingEventKeepsItsRow,
+		"slow login":               slowLoginAfterAFailure,
+		"repeated attempt":         repeatedAttemptCountsOnce,
 		"dependent aggregates":     dependentAggregates,
 		"failures stop the intake": failuresStopTheIntake,
 		"full queues":              fullQueues,

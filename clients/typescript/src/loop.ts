@@ -115,7 +115,10 @@ export class Loop {
       if (isSettled) await this.#queues.delete(row);
       else await this.#queues.putBack(row, PAUSE);
     } catch (err) {
-      if (!(err instanceof TakenError)) throw err; // otherwise another loop was faster
+      if (!(err instanceof TakenError)) throw err;
+      this.#queues.lookAgain(row);
+    } finally {
+      this.#queues.release(row);
     }
   }
 }

@@ -38,13 +38,14 @@ const SEARCH = `${BY_PAGE};
   WITH queued AS (SELECT ctid AS tid, aggregate_id, place, attempts, due_at FROM inbox_held ${SERVICE}),
   fronts AS (SELECT DISTINCT ON (aggregate_id) * FROM queued ORDER BY aggregate_id, place),
   ranked AS MATERIALIZED (SELECT * FROM fronts WHERE due_at NOT BETWEEN now() - interval '1 s' AND clock_timestamp()
-    ORDER BY attempts, place)
+    AND place <> ALL ($4::bigint[]) ORDER BY attempts, place)
   SELECT * FROM (SELECT count(*)::int FROM queued) backlog LEFT JOIN (SELECT ${TAKEN} FROM inbox_held
     WHERE ctid = (SELECT tid FROM ranked WHERE ${isFree("$3")} LIMIT 1)) front ON true`;
 // It need not wait for the disk: a row that comes back after a crash is a duplicate.
 const DELETE = `SET LOCAL synchronous_commit = off; DELETE FROM inbox_held ${ROW}; ${FIND_QUEUE}`;
 // due_at stays the time of arrival, so that InboxHeldEvents sees an event that keeps failing.
-const COUNT_FAILURE = `UPDATE inbox_held SET attempts = attempts + 1 ${ROW}`;
+// Another replica can repeat an attempt before it is counted, which must not bring the dead letter forward.
+const COUNT_FAILURE = `UPDATE inbox_held SET attempts = greatest(attempts, $6) ${ROW}`;
 
 type Found = EventRow & { queue: string; place: string; attempts: number };
 type Searched = { count: number } & (Found | { queue: null });
@@ -54,6 +55,8 @@ export class Backlog {
   /** As the latest search has counted them, with this replica's changes since. */
   rows = 0;
   nextSearch = 0;
+  /** The places of the loops' rows. A failure ends its session, so a row has no lock until the next login. */
+  readonly taken = new Set<bigint>();
 
   isFull(): boolean {
     return this.rows >= MOST_ROWS;
@@ -106,17 +109,18 @@ export class Queues {
     this.#nextQueue = queue;
   }
 
-  /** Tries the queue that this loop has last touched. A search of all queues reads each dead row, so it is rare. */
+  /** Returns a free first row, which the caller must release. */
   async take(): Promise<Row | undefined> {
-    const queue = this.#nextQueue;
-    this.#nextQueue = undefined;
-    if (queue !== undefined) {
-      const found = await this.#db.row<Found>(TAKE_FIRST, ...this.#service, queue, this.#locks);
-      if (found) return this.#rowOf(found);
+    for (let row = await this.#find(); row; row = await this.#find()) {
+      if (this.#backlog.taken.has(row.place)) continue;
+      this.#backlog.taken.add(row.place);
+      return row;
     }
-    const isDue = this.#mustSearch || performance.now() >= this.#backlog.nextSearch;
-    const mayHaveRows = this.#beginsQueues || this.#access.queues;
-    return isDue && mayHaveRows ? this.#search() : undefined;
+    return undefined;
+  }
+
+  release(row: Row): void {
+    this.#backlog.taken.delete(row.place);
   }
 
   async delete(row: Row): Promise<void> {
@@ -130,9 +134,14 @@ export class Queues {
     await this.#db.bookkeeping(async () => {
       await this.#db.query("SELECT pg_try_advisory_xact_lock($1)", row.lock);
       await sleep(pause);
-      await this.#db.query(COUNT_FAILURE, ...this.#service, row.queue, row.place, row.event.id);
+      await this.#db.query(COUNT_FAILURE, ...this.#service, row.queue, row.place, row.event.id, row.attempt);
     });
     this.searchNext();
+  }
+
+  /** The row's lock was not free, but another loop may only have looked at it. */
+  lookAgain(row: Row): void {
+    this.#nextQueue = row.queue;
   }
 
   /** Lets this loop fetch only once no first row is free. */
@@ -140,10 +149,24 @@ export class Queues {
     this.#mustSearch = true;
   }
 
+  /** Tries the queue that this loop has last touched. A search of all queues reads each dead row, so it is rare. */
+  async #find(): Promise<Row | undefined> {
+    const queue = this.#nextQueue;
+    this.#nextQueue = undefined;
+    if (queue !== undefined) {
+      const found = await this.#db.row<Found>(TAKE_FIRST, ...this.#service, queue, this.#locks);
+      if (found) return this.#rowOf(found);
+    }
+    const isDue = this.#mustSearch || performance.now() >= this.#backlog.nextSearch;
+    const mayHaveRows = this.#beginsQueues || this.#access.queues;
+    return isDue && mayHaveRows ? this.#search() : undefined;
+  }
+
   async #search(): Promise<Row | undefined> {
     const began = performance.now();
     this.#backlog.nextSearch = began + searchInterval(0); // so the other loops do not search meanwhile
-    const [found] = (await this.#db.query<Searched>(SEARCH, ...this.#service, this.#locks)).rows;
+    const taken = `{${[...this.#backlog.taken]}}`;
+    const [found] = (await this.#db.query<Searched>(SEARCH, ...this.#service, this.#locks, taken)).rows;
     const now = performance.now();
     this.#backlog.nextSearch = now + searchInterval(now - began);
     this.#backlog.rows = found.count;

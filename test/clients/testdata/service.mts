@@ -84,6 +84,7 @@ const number = (text: string | undefined, unit = 1): number | undefined => (text
 // They have no type, and only a variable sets them, so that this program also runs on an earlier release.
 const further: Record<string, unknown> = { concurrency: number(env.CONCURRENCY) };
 if (env.URL_FILE) further.databaseUrl = env.ASYNC ? () => sleep(0).then(readUrl) : readUrl;
+if (env.LOGIN_MS) further.databaseUrl = () => sleep(Number(env.LOGIN_MS), env.DATABASE_URL);
 if (env.ON_READY) further.onReady = env.ASYNC ? () => sleep(0).then(onReady) : onReady;
 
 const stop = new AbortController();

@@ -97,6 +97,11 @@ async def read_url_async() -> str:
     return read_url()
 
 
+async def slow_url() -> str:
+    await asyncio.sleep(int(os.environ["LOGIN_MS"]) / 1000)
+    return os.environ["DATABASE_URL"]
+
+
 def on_ready() -> None:
     if os.environ.get("ON_READY") == "fails":
         raise OSError("no probe")
@@ -115,6 +120,8 @@ def further_arguments() -> dict[str, Any]:
     arguments["database_url"] = env["DATABASE_URL"]
     if "URL_FILE" in env:
         arguments["database_url"] = read_url_async if "ASYNC" in env else read_url
+    if "LOGIN_MS" in env:
+        arguments["database_url"] = slow_url
     if "ON_READY" in env:
         arguments["on_ready"] = on_ready_async if "ASYNC" in env else on_ready
     return arguments

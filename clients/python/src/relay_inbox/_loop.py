@@ -99,10 +99,11 @@ class Loop:
     async def _handle_row(self, row: Row) -> None:
         self._in_work = row.event
         try:
-            is_settled = await self._inbox.settle(row.event, row.attempt, row.lock)
+            if await self._inbox.settle(row.event, row.attempt, row.lock):
+                await self._queues.delete(row)
+            else:
+                await self._queues.put_back(row, _PAUSE_SECONDS)
         except TakenError:
-            return  # another loop was faster
-        if is_settled:
-            await self._queues.delete(row)
-        else:
-            await self._queues.put_back(row, _PAUSE_SECONDS)
+            self._queues.look_again(row)
+        finally:
+            self._queues.release(row)

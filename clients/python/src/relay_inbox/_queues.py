@@ -8,7 +8,7 @@ marks it as taken. That only saves work: if two loops get one row, the second cl
 import asyncio
 import hashlib
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from ._access import Access
@@ -42,13 +42,14 @@ _SEARCH = f"""{_BY_PAGE};
     WITH queued AS (SELECT ctid AS tid, aggregate_id, place, attempts, due_at FROM inbox_held {_SERVICE}),
     fronts AS (SELECT DISTINCT ON (aggregate_id) * FROM queued ORDER BY aggregate_id, place),
     ranked AS MATERIALIZED (SELECT * FROM fronts WHERE due_at NOT BETWEEN now() - interval '1 s' AND clock_timestamp()
-        ORDER BY attempts, place)
+        AND place <> ALL (%s::bigint[]) ORDER BY attempts, place)
     SELECT * FROM (SELECT count(*) FROM queued) backlog LEFT JOIN (SELECT {_TAKEN} FROM inbox_held
         WHERE ctid = (SELECT tid FROM ranked WHERE {_IS_FREE} LIMIT 1)) front ON true"""
 # It need not wait for the disk: a row that comes back after a crash is a duplicate.
 _DELETE = f"SET LOCAL synchronous_commit = off; DELETE FROM inbox_held {_ROW}; {_FIND_QUEUE}"
 # due_at stays the time of arrival, so that InboxHeldEvents sees an event that keeps failing.
-_COUNT_FAILURE = f"UPDATE inbox_held SET attempts = attempts + 1 {_ROW}"
+# Another replica can repeat an attempt before it is counted, which must not bring the dead letter forward.
+_COUNT_FAILURE = f"UPDATE inbox_held SET attempts = greatest(attempts, %s) {_ROW}"
 
 
 @dataclass
@@ -57,6 +58,8 @@ class Backlog:
 
     rows: int = 0  # as the latest search has counted them, with this replica's changes since
     next_search: float = 0
+    # The places of the loops' rows. A failure ends its session, so a row has no lock until the next login.
+    taken: set[int] = field(default_factory=set)
 
     def is_full(self) -> bool:
         return self.rows >= _MOST_ROWS
@@ -102,14 +105,15 @@ class Queues:
         self._next_queue = queue
 
     async def take(self) -> Row | None:
-        """Try the queue that this loop has last touched. A search of all queues reads each dead row, so it is rare."""
-        queue = self._next_queue
-        self._next_queue = None
-        if queue is not None and (found := await self._db.row(_TAKE_FIRST, *self._service, queue, self._locks)):
-            return self._row_of(found)
-        is_due = self._must_search or time.monotonic() >= self._backlog.next_search
-        may_have_rows = self._begins_queues or self._access.queues
-        return await self._search() if is_due and may_have_rows else None
+        """Return a free first row, which the caller must release."""
+        while row := await self._find():
+            if row.place not in self._backlog.taken:
+                self._backlog.taken.add(row.place)
+                return row
+        return None
+
+    def release(self, row: Row) -> None:
+        self._backlog.taken.remove(row.place)
 
     async def delete(self, row: Row) -> None:
         queue = (*self._service, row.queue)
@@ -122,17 +126,31 @@ class Queues:
         async with self._db.bookkeeping():
             await self._db.execute("SELECT pg_try_advisory_xact_lock(%s)", row.lock)
             await asyncio.sleep(pause)
-            await self._db.execute(_COUNT_FAILURE, *self._service, row.queue, row.place, row.event.id)
+            await self._db.execute(_COUNT_FAILURE, row.attempt, *self._service, row.queue, row.place, row.event.id)
         self.search_next()
+
+    def look_again(self, row: Row) -> None:
+        """The row's lock was not free, but another loop may only have looked at it."""
+        self._next_queue = row.queue
 
     def search_next(self) -> None:
         """Let this loop fetch only once no first row is free."""
         self._must_search = True
 
+    async def _find(self) -> Row | None:
+        """Try the queue that this loop has last touched. A search of all queues reads each dead row, so it is rare."""
+        queue = self._next_queue
+        self._next_queue = None
+        if queue is not None and (found := await self._db.row(_TAKE_FIRST, *self._service, queue, self._locks)):
+            return self._row_of(found)
+        is_due = self._must_search or time.monotonic() >= self._backlog.next_search
+        may_have_rows = self._begins_queues or self._access.queues
+        return await self._search() if is_due and may_have_rows else None
+
     async def _search(self) -> Row | None:
         began = time.monotonic()
         self._backlog.next_search = began + _search_interval(0)  # so the other loops do not search meanwhile
-        rows, *found = await self._db.row(_SEARCH, *self._service, self._locks)
+        rows, *found = await self._db.row(_SEARCH, *self._service, list(self._backlog.taken), self._locks)
         now = time.monotonic()
         self._backlog.next_search = now + _search_interval(now - began)
         self._backlog.rows = rows
