@@ -44,6 +44,21 @@ func BenchmarkRates(b *testing.B) {
 	}
 }
 
+// BenchmarkDefault shows what the guards cost a service without concurrency, against the first release of the packages:
+// TMPDIR=/var/tmp go test ./test/clients -run '^$' -bench Default -benchtime 7x
+func BenchmarkDefault(b *testing.B) {
+	first := unpackFirstPackages(b)
+	released := map[string]program{"python": first.python(b), "typescript": first.typescript(b)}
+	for language, service := range benchServices(b) {
+		b.Run(language, func(b *testing.B) {
+			compare(b, []workload{
+				{"present", service, 1, 1, 0, 1500, false},
+				{"first", released[language], 1, 1, 0, 1500, false},
+			})
+		})
+	}
+}
+
 func compare(b *testing.B, workloads []workload) {
 	servers := startBenchServers(b, "on")
 	rates := map[string][]float64{}

@@ -14,8 +14,7 @@ import (
 func TestProceduresBesideTheFirstPackages(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	first := firstPackages{Release: releases.Named("0.14.0")}
-	first.source = first.Unpack(t)
+	first := unpackFirstPackages(t)
 	first.relay = first.source.BuildRelay(t)
 	t.Run("Python", func(t *testing.T) {
 		t.Parallel()
@@ -34,8 +33,14 @@ type firstPackages struct {
 	relay  string
 }
 
+func unpackFirstPackages(t testing.TB) firstPackages {
+	t.Helper()
+	release := releases.Named("0.14.0")
+	return firstPackages{Release: release, source: release.Unpack(t)}
+}
+
 // copyService writes that release's service of this suite into a folder.
-func (f firstPackages) copyService(t *testing.T, name, dir string) string {
+func (f firstPackages) copyService(t testing.TB, name, dir string) string {
 	t.Helper()
 	text := harness.Execute(t, ".", "git", "show", f.Commit+":test/clients/testdata/"+name)
 	path := filepath.Join(dir, name)
@@ -45,13 +50,13 @@ func (f firstPackages) copyService(t *testing.T, name, dir string) string {
 	return path
 }
 
-func (f firstPackages) python(t *testing.T) program {
+func (f firstPackages) python(t testing.TB) program {
 	t.Helper()
 	script := f.copyService(t, "service.py", filepath.Join(string(f.source), "clients/python/src"))
 	return program{interpreter: sandbox.Python(t), script: script}
 }
 
-func (f firstPackages) typescript(t *testing.T) program {
+func (f firstPackages) typescript(t testing.TB) program {
 	t.Helper()
 	dir := sandbox.NodeFolder(t)
 	client := filepath.Join(dir, "node_modules/relay-inbox")

@@ -6,7 +6,7 @@ import (
 )
 
 // Execute runs a program in a folder, and returns its output. The test fails unless it exits with 0.
-func Execute(t *testing.T, dir, name string, args ...string) string {
+func Execute(t testing.TB, dir, name string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), name, args...)
 	cmd.Dir = dir

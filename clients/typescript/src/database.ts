@@ -24,8 +24,14 @@ const READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 /** The SQLSTATEs of an invalid value and of an unknown name. */
 const REFUSED_SETTING = ["22023", "42704"];
 
-/** Another loop has the lock that a transaction has asked for. */
-export class TakenError extends Error {}
+/** A query that returns a row if it is an event's turn. It is sent with BEGIN, so it costs no round trip. */
+export interface Turn {
+  text: string;
+  values: unknown[];
+}
+
+/** The query of a Turn has returned no row, and its transaction is rolled back. */
+export class OutOfTurnError extends Error {}
 
 /** Connects when it is needed. One loop owns it. */
 export class Database {
@@ -73,17 +79,13 @@ export class Database {
   }
 
   /** A handler's transaction. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError. */
-  async transaction(work: (client: pg.Client) => Promise<void>, lock?: bigint): Promise<void> {
+  async transaction(work: (client: pg.Client) => Promise<void>, turn?: Turn): Promise<void> {
     const client = await this.connect();
-    const begin = `BEGIN; ${this.#limits(this.#timeout)}; ${DURABLE}; ${GUARD}`;
-    if (lock === undefined) {
-      await send(client, begin);
-    } else {
-      const { rowCount } = await send(client, `${begin}; SELECT WHERE pg_try_advisory_xact_lock(${lock})`);
-      if (rowCount === 0) {
-        await send(client, "ROLLBACK");
-        throw new TakenError();
-      }
+    const check = turn ? withValues(turn.text, turn.values) : "";
+    const { rowCount } = await send(client, `BEGIN; ${this.#limits(this.#timeout)}; ${DURABLE}; ${GUARD}; ${check}`);
+    if (turn && rowCount === 0) {
+      await send(client, "ROLLBACK");
+      throw new OutOfTurnError();
     }
     try {
       await work(client);
@@ -117,8 +119,7 @@ export class Database {
   async query<Row extends pg.QueryResultRow>(text: string, ...values: unknown[]): Promise<pg.QueryResult<Row>> {
     const client = await this.connect();
     if (client.getTransactionStatus() !== "I") return send(client, text, values);
-    const statement = text.replace(/\$(\d+)/g, (_, n) => literalOf(values[n - 1]));
-    const result = await send(client, `${READ_COMMITTED}; ${this.#limits(DEADLINE)}; ${statement}`);
+    const result = await send(client, `${READ_COMMITTED}; ${this.#limits(DEADLINE)}; ${withValues(text, values)}`);
     this.#usedAt = performance.now();
     return result;
   }
@@ -196,6 +197,10 @@ async function send(client: pg.Client, text: string, values: unknown[] = []): Pr
     );
   });
   return Array.isArray(results) ? results.at(-1) : results;
+}
+
+function withValues(text: string, values: unknown[]): string {
+  return text.replace(/\$(\d+)/g, (_, n) => literalOf(values[n - 1]));
 }
 
 function literalOf(value: unknown): string {

@@ -5,7 +5,7 @@ import type { Access } from "./access.js";
 import { Attempt } from "./attempt.js";
 import { Claims } from "./claims.js";
 import type { Config } from "./config.js";
-import type { Database } from "./database.js";
+import type { Database, Turn } from "./database.js";
 import { DeadLetters } from "./dead.js";
 import { AttemptError, PermanentError } from "./errors.js";
 import { committedAt, type Event, headerOf, labelOf, microsOf } from "./event.js";
@@ -42,9 +42,9 @@ export class Inbox {
   }
 
   /** Returns true once the event's effect or its dead letter has committed, and false if it is to be tried again. */
-  async settle(event: Event, attempt: number, lock?: bigint): Promise<boolean> {
+  async settle(event: Event, attempt: number, turn?: Turn): Promise<boolean> {
     try {
-      await this.#db.transaction((client) => this.#attempt(client, event), lock);
+      await this.#db.transaction((client) => this.#attempt(client, event), turn);
     } catch (failure) {
       if (!(failure instanceof AttemptError)) throw failure;
       if (!failure.permanent && attempt < this.#config.attempts) {

@@ -5,7 +5,7 @@ import type { Broker } from "./broker.js";
 import type { Checks } from "./checks.js";
 import type { Config } from "./config.js";
 import type { Consumer } from "./consumer.js";
-import { type Database, TakenError } from "./database.js";
+import { type Database, OutOfTurnError } from "./database.js";
 import { Deliveries, type Delivery } from "./deliveries.js";
 import type { Event } from "./event.js";
 import { Inbox } from "./inbox.js";
@@ -95,17 +95,32 @@ export class Loop {
     if (exclusion) {
       await this.#inbox.skip(event, exclusion);
       delivery.ack();
-    } else if (await this.#queues.mustHold(event)) {
-      await this.#queues.store(event);
-      delivery.ack();
-      // A stop does not leave the new row behind, but it waits for the retries.
-      const row = this.#checks.areRunning() ? undefined : await this.#queues.take();
-      if (row) await this.#handleRow(row);
-    } else if (await delivery.keepDuring(this.#inbox.settle(event, delivery.attempt))) {
-      delivery.ack();
+    } else if (this.#replica.config.concurrency === 1) {
+      await this.#handleAtOnce(delivery);
     } else {
-      delivery.nak(PAUSE);
+      await this.#hold(delivery);
     }
+  }
+
+  /** Without concurrency, an event only joins a queue that exists. */
+  async #handleAtOnce(delivery: Delivery): Promise<void> {
+    const { event, attempt } = delivery;
+    try {
+      const isSettled = await delivery.keepDuring(this.#inbox.settle(event, attempt, this.#queues.turnOf(event)));
+      if (isSettled) delivery.ack();
+      else delivery.nak(PAUSE);
+    } catch (err) {
+      if (!(err instanceof OutOfTurnError)) throw err;
+      await this.#hold(delivery);
+    }
+  }
+
+  async #hold(delivery: Delivery): Promise<void> {
+    await this.#queues.store(delivery.event);
+    delivery.ack();
+    // A stop does not leave the new row behind, but it waits for the retries.
+    const row = this.#checks.areRunning() ? undefined : await this.#queues.take();
+    if (row) await this.#handleRow(row);
   }
 
   async #handleRow(row: Row): Promise<void> {
@@ -115,7 +130,7 @@ export class Loop {
       if (isSettled) await this.#queues.delete(row);
       else await this.#queues.putBack(row, PAUSE);
     } catch (err) {
-      if (!(err instanceof TakenError)) throw err;
+      if (!(err instanceof OutOfTurnError)) throw err;
       this.#queues.lookAgain(row);
     } finally {
       this.#queues.release(row);

@@ -8,7 +8,7 @@ import { createHash } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Access } from "./access.js";
 import type { Config } from "./config.js";
-import type { Database } from "./database.js";
+import type { Database, Turn } from "./database.js";
 import { aggregateOf, COLUMNS, type Event, type EventRow, fromRow, SELECTED, storable, toRow } from "./event.js";
 
 const MOST_ROWS = 1000; // a longer backlog stays in the stream, where relay status sees it
@@ -26,7 +26,8 @@ const BY_KEY = "SET LOCAL enable_sort = off";
 // An index scan would fetch a page for each dead row, whereas the other scans read each page once.
 const BY_PAGE = "SET LOCAL enable_indexscan = off";
 
-const FIND_QUEUE = `${BY_KEY}; SELECT place ${FIRST}`;
+// It runs in the handler's transaction, so it resets that setting.
+const HAS_NO_QUEUE = `${BY_KEY}; SELECT set_config('enable_sort', NULL, true) WHERE (SELECT place ${FIRST}) IS NULL`;
 // A second delivery writes too, so that its commit also waits for a synchronous standby.
 const STORE = `INSERT INTO inbox_held AS h (consumer, aggregate_id, ${COLUMNS})
   VALUES ($1, $2, $3, $4, $5, $6, $7::jsonb, $8)
@@ -41,8 +42,10 @@ const SEARCH = `${BY_PAGE};
     AND place <> ALL ($4::bigint[]) ORDER BY attempts, place)
   SELECT * FROM (SELECT count(*)::int FROM queued) backlog LEFT JOIN (SELECT ${TAKEN} FROM inbox_held
     WHERE ctid = (SELECT tid FROM ranked WHERE ${isFree("$3")} LIMIT 1)) front ON true`;
+const LOCK = "SELECT WHERE pg_try_advisory_xact_lock($1)";
 // It need not wait for the disk: a row that comes back after a crash is a duplicate.
-const DELETE = `SET LOCAL synchronous_commit = off; DELETE FROM inbox_held ${ROW}; ${FIND_QUEUE}`;
+const DELETE = `SET LOCAL synchronous_commit = off; DELETE FROM inbox_held ${ROW};
+  ${BY_KEY}; SELECT place ${FIRST}`;
 // due_at stays the time of arrival, so that InboxHeldEvents sees an event that keeps failing.
 // Another replica can repeat an attempt before it is counted, which must not bring the dead letter forward.
 const COUNT_FAILURE = `UPDATE inbox_held SET attempts = greatest(attempts, $6) ${ROW}`;
@@ -68,7 +71,7 @@ export interface Row {
   queue: string;
   place: bigint;
   attempt: number;
-  lock: bigint;
+  lock: Turn;
   event: Event;
 }
 
@@ -96,10 +99,9 @@ export class Queues {
     this.#backlog = backlog;
   }
 
-  /** Without concurrency, an event only joins a queue that exists. */
-  async mustHold(event: Event): Promise<boolean> {
-    if (this.#beginsQueues) return true;
-    return Boolean(this.#access.queues && (await this.#db.row(FIND_QUEUE, ...this.#service, queueOf(event))));
+  /** An event that comes straight from JetStream has its turn unless its aggregate has a queue. */
+  turnOf(event: Event): Turn | undefined {
+    return this.#access.queues ? { text: HAS_NO_QUEUE, values: [...this.#service, queueOf(event)] } : undefined;
   }
 
   async store(event: Event): Promise<void> {
@@ -132,7 +134,7 @@ export class Queues {
   /** The pause keeps other loops from the row. It also occupies this loop, which bounds the failing events. */
   async putBack(row: Row, pause: number): Promise<void> {
     await this.#db.bookkeeping(async () => {
-      await this.#db.query("SELECT pg_try_advisory_xact_lock($1)", row.lock);
+      await this.#db.query(row.lock.text, ...row.lock.values);
       await sleep(pause);
       await this.#db.query(COUNT_FAILURE, ...this.#service, row.queue, row.place, row.event.id, row.attempt);
     });
@@ -177,7 +179,8 @@ export class Queues {
 
   #rowOf(found: Found): Row {
     const place = BigInt(found.place);
-    return { queue: found.queue, place, attempt: found.attempts + 1, lock: this.#locks ^ place, event: fromRow(found) };
+    const lock = { text: LOCK, values: [this.#locks ^ place] };
+    return { queue: found.queue, place, attempt: found.attempts + 1, lock, event: fromRow(found) };
   }
 }
 

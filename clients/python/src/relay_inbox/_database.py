@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
 from typing import Any
 
 import psycopg
@@ -35,8 +36,16 @@ _GUARD = "DECLARE inbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a han
 _READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
 
 
-class TakenError(Exception):
-    """Another loop has the lock that a transaction has asked for."""
+@dataclass(frozen=True)
+class Turn:
+    """A query that returns a row if it is an event's turn. It is sent with BEGIN, so it costs no round trip."""
+
+    sql: str
+    values: tuple[object, ...]
+
+
+class OutOfTurnError(Exception):
+    """The query of a Turn has returned no row, and its transaction is rolled back."""
 
 
 class Database:
@@ -68,17 +77,14 @@ class Database:
             self._connection = None
 
     @asynccontextmanager
-    async def transaction(self, lock: int | None = None) -> AsyncIterator[Connection]:
+    async def transaction(self, turn: Turn | None = None) -> AsyncIterator[Connection]:
         """A handler's transaction. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError."""
         connection = await self.connect()
-        begin = f"BEGIN; {self._limits(self._timeout)}; {_DURABLE}; {_GUARD}"
-        if lock is None:
-            await _send(connection, begin)
-        else:
-            cursor = await _send(connection, f"{begin}; SELECT pg_try_advisory_xact_lock({lock})")
-            if await cursor.fetchone() == (False,):
-                await _send(connection, "ROLLBACK")
-                raise TakenError
+        check = _with_values(connection, turn.sql, turn.values) if turn else ""
+        cursor = await _send(connection, f"BEGIN; {self._limits(self._timeout)}; {_DURABLE}; {_GUARD}; {check}")
+        if turn and cursor.rowcount == 0:
+            await _send(connection, "ROLLBACK")
+            raise OutOfTurnError
         try:
             yield connection
             await self._commit_effect(connection)
@@ -107,7 +113,7 @@ class Database:
         connection = await self.connect()
         if connection.pgconn.transaction_status != TransactionStatus.IDLE:
             return await _send(connection, sql, values)
-        statement = psycopg.AsyncClientCursor(connection).mogrify(sql, values or None)
+        statement = _with_values(connection, sql, values)
         cursor = await _send(connection, f"{_READ_COMMITTED}; {self._limits(_DEADLINE_SECONDS)}; {statement}")
         self._used_at = time.monotonic()
         return cursor
@@ -152,6 +158,10 @@ async def _can_watch_client(connection: Connection) -> bool:
     except (InvalidParameterValue, UndefinedObject):  # on Windows, and before PostgreSQL 14
         return False
     return True
+
+
+def _with_values(connection: Connection, sql: str, values: tuple[object, ...]) -> str:
+    return psycopg.AsyncClientCursor(connection).mogrify(sql, values or None)
 
 
 class _TextLoader(Loader):

@@ -9,7 +9,7 @@ from ._attempt import call_handler
 from ._claims import Claims
 from ._config import Config
 from ._connection import Connection
-from ._database import Database
+from ._database import Database, Turn
 from ._dead import DeadLetters
 from ._errors import AttemptError, PermanentError
 from ._event import Event
@@ -42,10 +42,10 @@ class Inbox:
         self._dead = DeadLetters(config, db)
         self._last_reason = ""
 
-    async def settle(self, event: Event, attempt: int, lock: int | None = None) -> bool:
+    async def settle(self, event: Event, attempt: int, turn: Turn | None) -> bool:
         """Return True once the event's effect or its dead letter has committed, and False if it is to be tried again."""
         try:
-            await self._attempt(event, lock)
+            await self._attempt(event, turn)
         except AttemptError as failure:
             is_last = self._config.attempts is not None and attempt >= self._config.attempts
             if not (failure.permanent or is_last):
@@ -79,8 +79,8 @@ class Inbox:
             log.error("an event stays a dead letter: %s reason=%r", label, reason, exc_info=_trace_of(failure))
         return True
 
-    async def _attempt(self, event: Event, lock: int | None) -> None:
-        async with self._db.transaction(lock) as tx:
+    async def _attempt(self, event: Event, turn: Turn | None) -> None:
+        async with self._db.transaction(turn) as tx:
             claimed_id = await self._claims.claim(event)
             if claimed_id is None:
                 return

@@ -7,7 +7,7 @@ from ._broker import Broker
 from ._checks import Checks
 from ._config import Config
 from ._consumer import Consumer
-from ._database import Database, TakenError
+from ._database import Database, OutOfTurnError
 from ._deliveries import Deliveries, Delivery, subscribe
 from ._errors import OUTAGES
 from ._event import Event
@@ -85,16 +85,28 @@ class Loop:
         if exclusion := await self._checks.start.excludes(delivery):
             await self._inbox.skip(event, exclusion)
             await delivery.ack()
-        elif await self._queues.must_hold(event):
-            await self._queues.store(event)
-            await delivery.ack()
-            # A stop does not leave the new row behind, but it waits for the retries.
-            if not self._checks.are_running() and (row := await self._queues.take()):
-                await self._handle_row(row)
-        elif await delivery.keep_during(self._inbox.settle(event, delivery.attempt)):
-            await delivery.ack()
+        elif self._replica.config.concurrency == 1:
+            await self._handle_at_once(delivery)
         else:
-            await delivery.nak(_PAUSE_SECONDS)
+            await self._hold(delivery)
+
+    async def _handle_at_once(self, delivery: Delivery) -> None:
+        """Without concurrency, an event only joins a queue that exists."""
+        event = delivery.event
+        try:
+            if await delivery.keep_during(self._inbox.settle(event, delivery.attempt, self._queues.turn_of(event))):
+                await delivery.ack()
+            else:
+                await delivery.nak(_PAUSE_SECONDS)
+        except OutOfTurnError:
+            await self._hold(delivery)
+
+    async def _hold(self, delivery: Delivery) -> None:
+        await self._queues.store(delivery.event)
+        await delivery.ack()
+        # A stop does not leave the new row behind, but it waits for the retries.
+        if not self._checks.are_running() and (row := await self._queues.take()):
+            await self._handle_row(row)
 
     async def _handle_row(self, row: Row) -> None:
         self._in_work = row.event
@@ -103,7 +115,7 @@ class Loop:
                 await self._queues.delete(row)
             else:
                 await self._queues.put_back(row, _PAUSE_SECONDS)
-        except TakenError:
+        except OutOfTurnError:
             self._queues.look_again(row)
         finally:
             self._queues.release(row)

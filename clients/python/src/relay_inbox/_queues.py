@@ -13,7 +13,7 @@ from typing import Any
 
 from ._access import Access
 from ._config import Config
-from ._database import Database
+from ._database import Database, Turn
 from ._event import COLUMNS, SELECTED, Event, storable
 
 _MOST_ROWS = 1000  # a longer backlog stays in the stream, where relay status sees it
@@ -31,7 +31,8 @@ _BY_KEY = "SET LOCAL enable_sort = off"
 # An index scan would fetch a page for each dead row, whereas the other scans read each page once.
 _BY_PAGE = "SET LOCAL enable_indexscan = off"
 
-_FIND_QUEUE = f"{_BY_KEY}; SELECT place {_FIRST}"
+# It runs in the handler's transaction, so it resets that setting.
+_HAS_NO_QUEUE = f"{_BY_KEY}; SELECT set_config('enable_sort', NULL, true) WHERE (SELECT place {_FIRST}) IS NULL"
 # A second delivery writes too, so that its commit also waits for a synchronous standby.
 _STORE = f"""INSERT INTO inbox_held AS h (consumer, aggregate_id, {COLUMNS}) VALUES (%s, %s, %s, %s, %s, %s, %s::jsonb, %s)
     ON CONFLICT (consumer, event_id, stream, stream_sequence) DO UPDATE SET attempts = h.attempts"""
@@ -45,8 +46,9 @@ _SEARCH = f"""{_BY_PAGE};
         AND place <> ALL (%s::bigint[]) ORDER BY attempts, place)
     SELECT * FROM (SELECT count(*) FROM queued) backlog LEFT JOIN (SELECT {_TAKEN} FROM inbox_held
         WHERE ctid = (SELECT tid FROM ranked WHERE {_IS_FREE} LIMIT 1)) front ON true"""
+_LOCK = "SELECT WHERE pg_try_advisory_xact_lock(%s)"
 # It need not wait for the disk: a row that comes back after a crash is a duplicate.
-_DELETE = f"SET LOCAL synchronous_commit = off; DELETE FROM inbox_held {_ROW}; {_FIND_QUEUE}"
+_DELETE = f"SET LOCAL synchronous_commit = off; DELETE FROM inbox_held {_ROW}; {_BY_KEY}; SELECT place {_FIRST}"
 # due_at stays the time of arrival, so that InboxHeldEvents sees an event that keeps failing.
 # Another replica can repeat an attempt before it is counted, which must not bring the dead letter forward.
 _COUNT_FAILURE = f"UPDATE inbox_held SET attempts = greatest(attempts, %s) {_ROW}"
@@ -72,7 +74,7 @@ class Row:
     queue: str
     place: int
     attempt: int
-    lock: int
+    lock: Turn
     event: Event
 
 
@@ -91,11 +93,9 @@ class Queues:
         self._next_queue: str | None = None
         self._must_search = False
 
-    async def must_hold(self, event: Event) -> bool:
-        """Without concurrency, an event only joins a queue that exists."""
-        if self._begins_queues:
-            return True
-        return bool(self._access.queues and await self._db.row(_FIND_QUEUE, *self._service, _queue_of(event)))
+    def turn_of(self, event: Event) -> Turn | None:
+        """An event that comes straight from JetStream has its turn unless its aggregate has a queue."""
+        return Turn(_HAS_NO_QUEUE, (*self._service, _queue_of(event))) if self._access.queues else None
 
     async def store(self, event: Event) -> None:
         queue = _queue_of(event)
@@ -124,7 +124,7 @@ class Queues:
     async def put_back(self, row: Row, pause: float) -> None:
         """The pause keeps other loops from the row. It also occupies this loop, which bounds the failing events."""
         async with self._db.bookkeeping():
-            await self._db.execute("SELECT pg_try_advisory_xact_lock(%s)", row.lock)
+            await self._db.execute(row.lock.sql, *row.lock.values)
             await asyncio.sleep(pause)
             await self._db.execute(_COUNT_FAILURE, row.attempt, *self._service, row.queue, row.place, row.event.id)
         self.search_next()
@@ -160,7 +160,8 @@ class Queues:
 
     def _row_of(self, found: tuple[Any, ...]) -> Row:
         queue, place, failures = found[:3]
-        return Row(queue, place, failures + 1, self._locks ^ place, Event.from_row(found[3:]))
+        lock = Turn(_LOCK, (self._locks ^ place,))
+        return Row(queue, place, failures + 1, lock, Event.from_row(found[3:]))
 
 
 def _queue_of(event: Event) -> str:
