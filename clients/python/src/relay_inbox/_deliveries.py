@@ -33,16 +33,25 @@ class Delivery:
 
     async def keep_during(self, attempt: Awaitable[bool]) -> bool:
         """Another replica could only wait for the claim of a slow handler, and each delivery would use up an attempt."""
-        progress = spawn(self._report_progress())
+        progress: asyncio.Task[object] | None = None
+
+        def begin_reports() -> None:
+            nonlocal progress
+            progress = spawn(self._report_progress())
+
+        # Most attempts end before the first report, and a timer costs less than a task.
+        timer = asyncio.get_running_loop().call_later(_PROGRESS_SECONDS, begin_reports)
         try:
             return await attempt
         finally:
-            cancel(progress)
+            timer.cancel()
+            if progress:
+                cancel(progress)
 
     async def _report_progress(self) -> None:
         while True:
-            await asyncio.sleep(_PROGRESS_SECONDS)
             await self._msg.in_progress()
+            await asyncio.sleep(_PROGRESS_SECONDS)
 
     async def ack(self) -> None:
         await self._msg.ack()
