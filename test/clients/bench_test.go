@@ -109,8 +109,9 @@ func startBenchServers(b *testing.B, fsync string) benchServers {
 // drain returns the events a second from the first effect to the last.
 func (s benchServers) drain(b *testing.B, load workload, eachTenth func(*sandbox.Process)) (rate float64) {
 	w := s.backlog(b, load)
+	defer func() { sandbox.Require(b, w.JS.DeleteStream(b.Context(), w.StreamName)) }() // each turn has the default name
 	env := []string{
-		"CONSUMER=shipping", "SUBJECTS=>", "STREAM=" + w.StreamName,
+		"CONSUMER=shipping", "SUBJECTS=>",
 		"DATABASE_URL=" + w.Database, "NATS_URL=" + w.NC.ConnectedUrl(),
 		fmt.Sprint("CONCURRENCY=", load.concurrency),
 	}
@@ -138,7 +139,7 @@ func (s benchServers) drain(b *testing.B, load workload, eachTenth func(*sandbox
 // backlog stores the events. Each aggregate has four, which lie 16 messages apart.
 func (s benchServers) backlog(b *testing.B, load workload) *harness.World {
 	const timed = `ALTER TABLE effects ADD at timestamptz DEFAULT clock_timestamp()`
-	config := harness.Config{Postgres: s.pg, DDL: []string{ownTables, timed}, NoSlot: true}
+	config := harness.Config{Postgres: s.pg, DDL: []string{ownTables, timed}, NoSlot: true, StreamName: "OUTBOX"}
 	if load.clustered {
 		config.NATSURL = s.cluster.URL()
 		config.NATSAddr = s.cluster.Nodes()[0].Addr()
