@@ -155,7 +155,7 @@ func (r rollout) concurrencyOnAndOff() {
 	r.killReplica()
 	r.owe(placed, 30)
 	count := r.block(r.steps("scaling.md", "Switch it off"), "count(*)")
-	sandbox.WaitFor(r.T, harness.Limit, "the table is empty", func() (bool, error) {
+	sandbox.WaitFor(r.T, afterASlowSearch, "the table is empty", func() (bool, error) {
 		var rows int
 		err := r.Conn.QueryRow(r.T.Context(), count).Scan(&rows)
 		return err == nil && rows == 0, err

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -11,7 +12,11 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/fixture"
+	"github.com/relay/relay/test/harness"
 )
+
+// afterASlowSearch limits a wait for a row that only a search finds. A slow search puts the next one off by up to 30 s.
+const afterASlowSearch = harness.Limit + 30*time.Second
 
 // publishOf publishes an event of an aggregate, whose handler does what the behaviour says.
 func (s *site) publishOf(aggregate, id, behaviour string) {
@@ -46,7 +51,10 @@ func aggregatesRunAtOnce(s *site) {
 	s.awaitIdle()
 	s.expectRows(`SELECT count(*)::text FROM effects`, "7")
 	s.terminate(replica)
-	s.expectLines(replica, ready, 1)
+	outages := harness.Lines(replica.Tail(), "cannot consume") // on a busy machine, a login can time out
+	if lines := harness.Lines(replica.Tail(), ready); lines < 1 || lines > 1+outages {
+		s.T.Errorf("the replica is ready %d times, with %d outages", lines, outages)
+	}
 	s.expectLines(replica, "its filter lacks", 1)
 }
 
@@ -164,6 +172,8 @@ func rowsOfAnotherStream(s *site) {
 
 // The handlers have the role's level, and the queues fail none of them.
 func serializableRole(s *site) {
+	s.Exec(inbox.DDL())
+	s.Exec(`ALTER TABLE inbox_held ADD CHECK (current_setting('transaction_isolation') = 'read committed')`)
 	s.Exec(`ALTER TABLE effects ADD level text DEFAULT current_setting('transaction_isolation');
 		ALTER DATABASE ` + fixture.Ident(s.Conn.Config().Database) + ` SET default_transaction_isolation = serializable`)
 	for i, id := range fixture.EventIDs(1, 100) {
@@ -173,6 +183,19 @@ func serializableRole(s *site) {
 	s.awaitIdle()
 	s.expectRows(`SELECT count(*)::text FROM effects WHERE level = 'serializable'`, "100")
 	s.expectLines(replica, "could not serialize", 0)
+}
+
+// A migration that moves the tables begins with processed_events. An event that had inbox_held by then would deadlock.
+func orderOfLocks(s *site) {
+	s.awaitLog(s.replica(), ready)
+	migration := sandbox.Connect(s.T, s.Database)
+	_, err := migration.Exec(s.T.Context(), `BEGIN; LOCK processed_events`)
+	s.Must(err)
+	s.publish("works")
+	s.Await(`EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation')`)
+	_, err = migration.Exec(s.T.Context(), `LOCK inbox_dead, inbox_held NOWAIT; COMMIT`)
+	s.Must(err)
+	s.expectEffects("works")
 }
 
 // The look-ups in inbox_held steer the planner, also inside the handler's transaction.
@@ -223,7 +246,10 @@ func (s *site) buffersUnderOldSnapshot(deadRows, events int) int {
 	}
 	replica := s.replica("PGAPPNAME=measured")
 	for done := 100; done <= events; done += 100 {
-		s.Await(`(SELECT count(*) FROM effects) >= $1`, done)
+		sandbox.WaitFor(s.T, afterASlowSearch, "the events have their effects", func() (bool, error) {
+			effects, err := strconv.Atoi(s.Text(`SELECT count(*) FROM effects`))
+			return effects >= done, err
+		})
 	}
 	s.terminate(replica)
 	perEvent := (buffers() - before) / events

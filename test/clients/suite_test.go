@@ -131,6 +131,8 @@ func guardCases() cases {
 		"start time of two subjects":   func(s *site) { startTime(s, placed+" "+cancelled) },
 		"prune":                        pruneWaitsForARepairsCopy,
 		"planner's settings":           plannerSettings,
+		"serializable role":            serializableRole,
+		"old snapshot":                 oldSnapshot,
 		"slow commit":                  slowCommit,
 		"sessions behind a lock":       sessionsBehindALock,
 		"sessions without the standby": sessionsWithoutStandby,
@@ -173,7 +175,7 @@ func setupCases() cases {
 		"URL's function hangs":      urlFunctionHangs,
 		"log of a failure":          logOfAFailure,
 		"default drains the queues": defaultDrainsQueues,
-		"old snapshot":              oldSnapshot,
+		"order of locks":            orderOfLocks,
 	}
 }
 
@@ -189,8 +191,6 @@ func queueCases() cases {
 		"full queues":              fullQueues,
 		"retries come first":       retriesComeFirst,
 		"rows of another stream":   rowsOfAnotherStream,
-		"serializable role":        serializableRole,
-		"old snapshot":             oldSnapshot,
 		"idle connections break":   idleConnectionsBreak,
 		"max_waiting":              moreLoopsThanMaxWaiting,
 		"wrong set-up":             wrongSetupForConcurrency,

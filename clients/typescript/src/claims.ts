@@ -21,7 +21,7 @@ const RENEW = `UPDATE processed_events SET processed_at = now() ${KEY}`;
 const WRITE_WAL = `DO $$BEGIN PERFORM pg_logical_emit_message(true, '', ''); RAISE insufficient_privilege;
   EXCEPTION WHEN insufficient_privilege THEN END$$`;
 // Other replicas wait for this lock, where a hang-up ends their sessions, and not in their own commits.
-const AWAIT_TURN = `SELECT pg_advisory_xact_lock(hashtextextended($1, 0))
+const LOCK_IF_STANDBY = `SELECT pg_advisory_xact_lock(hashtextextended($1, 0))
   WHERE current_setting('synchronous_standby_names') <> ''
   AND EXISTS (SELECT FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))`;
 
@@ -45,7 +45,7 @@ export class Claims {
       const substitute = qualifiedId(event);
       if (await this.#insert(event, substitute)) return substitute;
     }
-    const hasStandby = await this.#db.row(AWAIT_TURN, `relay inbox ${this.#name} ${event.id}`);
+    const hasStandby = await this.#db.row(LOCK_IF_STANDBY, `relay inbox ${this.#name} ${event.id}`);
     if (hasStandby) await this.#db.query(WRITE_WAL);
     return undefined;
   }

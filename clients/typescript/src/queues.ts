@@ -26,8 +26,10 @@ const BY_KEY = "SET LOCAL enable_sort = off";
 // An index scan would fetch a page for each dead row, whereas the other scans read each page once.
 const BY_PAGE = "SET LOCAL enable_indexscan = off";
 
-// It runs in the handler's transaction, so it resets that setting.
-const HAS_NO_QUEUE = `${BY_KEY}; SELECT set_config('enable_sort', NULL, true) WHERE (SELECT place ${FIRST}) IS NULL`;
+// It runs in the handler's transaction, so it resets enable_sort, with NULL. Its WITH only locks processed_events first,
+// as a migration of the inbox's tables does, with which it could otherwise deadlock.
+const HAS_NO_QUEUE = `${BY_KEY}; WITH locked AS (SELECT FROM processed_events)
+  SELECT set_config('enable_sort', NULL, true) WHERE (SELECT place ${FIRST}) IS NULL`;
 // A second delivery writes too, so that its commit also waits for a synchronous standby.
 const STORE = `INSERT INTO inbox_held AS h (consumer, aggregate_id, ${COLUMNS})
   VALUES ($1, $2, $3, $4, $5, $6, $7::jsonb, $8)
@@ -58,8 +60,8 @@ export class Backlog {
   /** As the latest search has counted them, with this replica's changes since. */
   rows = 0;
   nextSearch = 0;
-  /** The places of the loops' rows. A failure ends its session, so a row has no lock until the next login. */
-  readonly taken = new Set<bigint>();
+  /** The places of the loops' rows. A failure ends its session, and with it the row's lock. */
+  readonly inWork = new Set<bigint>();
 
   isFull(): boolean {
     return this.rows >= MOST_ROWS;
@@ -114,15 +116,15 @@ export class Queues {
   /** Returns a free first row, which the caller must release. */
   async take(): Promise<Row | undefined> {
     for (let row = await this.#find(); row; row = await this.#find()) {
-      if (this.#backlog.taken.has(row.place)) continue;
-      this.#backlog.taken.add(row.place);
+      if (this.#backlog.inWork.has(row.place)) continue;
+      this.#backlog.inWork.add(row.place);
       return row;
     }
     return undefined;
   }
 
   release(row: Row): void {
-    this.#backlog.taken.delete(row.place);
+    this.#backlog.inWork.delete(row.place);
   }
 
   async delete(row: Row): Promise<void> {
@@ -167,8 +169,8 @@ export class Queues {
   async #search(): Promise<Row | undefined> {
     const began = performance.now();
     this.#backlog.nextSearch = began + searchInterval(0); // so the other loops do not search meanwhile
-    const taken = `{${[...this.#backlog.taken]}}`;
-    const [found] = (await this.#db.query<Searched>(SEARCH, ...this.#service, this.#locks, taken)).rows;
+    const inWork = `{${[...this.#backlog.inWork]}}`;
+    const [found] = (await this.#db.query<Searched>(SEARCH, ...this.#service, this.#locks, inWork)).rows;
     const now = performance.now();
     this.#backlog.nextSearch = now + searchInterval(now - began);
     this.#backlog.rows = found.count;

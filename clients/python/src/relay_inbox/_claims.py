@@ -20,7 +20,7 @@ _RENEW = f"UPDATE processed_events SET processed_at = now() {_KEY}"
 _WRITE_WAL = """DO $$BEGIN PERFORM pg_logical_emit_message(true, '', ''); RAISE insufficient_privilege;
     EXCEPTION WHEN insufficient_privilege THEN END$$"""
 # Other replicas wait for this lock, where a hang-up ends their sessions, and not in their own commits.
-_AWAIT_TURN = """SELECT pg_advisory_xact_lock(hashtextextended(%s, 0))
+_LOCK_IF_STANDBY = """SELECT pg_advisory_xact_lock(hashtextextended(%s, 0))
     WHERE current_setting('synchronous_standby_names') <> ''
     AND EXISTS (SELECT FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))"""
 
@@ -42,7 +42,7 @@ class Claims:
             substitute = qualified_id(event)
             if await self._insert(event, substitute, None):
                 return substitute
-        has_standby = await self._db.row(_AWAIT_TURN, f"relay inbox {self._name} {event.id}")
+        has_standby = await self._db.row(_LOCK_IF_STANDBY, f"relay inbox {self._name} {event.id}")
         if has_standby:
             await self._db.execute(_WRITE_WAL)
         return None

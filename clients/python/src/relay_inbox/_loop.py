@@ -1,6 +1,7 @@
 """The way of an event, from JetStream or from its queue to its ack. A replica runs `concurrency` of these loops."""
 
 import asyncio
+from contextlib import suppress
 from dataclasses import dataclass
 
 from ._broker import Broker
@@ -85,21 +86,19 @@ class Loop:
         if exclusion := await self._checks.start.excludes(delivery):
             await self._inbox.skip(event, exclusion)
             await delivery.ack()
-        elif self._replica.config.concurrency == 1:
-            await self._handle_at_once(delivery)
-        else:
-            await self._hold(delivery)
+            return
+        if self._replica.config.concurrency == 1:
+            with suppress(OutOfTurnError):  # without concurrency, an event only joins a queue that exists
+                await self._handle_at_once(delivery)
+                return
+        await self._hold(delivery)
 
     async def _handle_at_once(self, delivery: Delivery) -> None:
-        """Without concurrency, an event only joins a queue that exists."""
         event = delivery.event
-        try:
-            if await delivery.keep_during(self._inbox.settle(event, delivery.attempt, self._queues.turn_of(event))):
-                await delivery.ack()
-            else:
-                await delivery.nak(_PAUSE_SECONDS)
-        except OutOfTurnError:
-            await self._hold(delivery)
+        if await delivery.keep_during(self._inbox.settle(event, delivery.attempt, self._queues.turn_of(event))):
+            await delivery.ack()
+        else:
+            await delivery.nak(_PAUSE_SECONDS)
 
     async def _hold(self, delivery: Delivery) -> None:
         await self._queues.store(delivery.event)

@@ -31,8 +31,10 @@ _BY_KEY = "SET LOCAL enable_sort = off"
 # An index scan would fetch a page for each dead row, whereas the other scans read each page once.
 _BY_PAGE = "SET LOCAL enable_indexscan = off"
 
-# It runs in the handler's transaction, so it resets that setting.
-_HAS_NO_QUEUE = f"{_BY_KEY}; SELECT set_config('enable_sort', NULL, true) WHERE (SELECT place {_FIRST}) IS NULL"
+# It runs in the handler's transaction, so it resets enable_sort, with NULL. Its WITH only locks processed_events first,
+# as a migration of the inbox's tables does, with which it could otherwise deadlock.
+_HAS_NO_QUEUE = f"""{_BY_KEY}; WITH locked AS (SELECT FROM processed_events)
+    SELECT set_config('enable_sort', NULL, true) WHERE (SELECT place {_FIRST}) IS NULL"""
 # A second delivery writes too, so that its commit also waits for a synchronous standby.
 _STORE = f"""INSERT INTO inbox_held AS h (consumer, aggregate_id, {COLUMNS}) VALUES (%s, %s, %s, %s, %s, %s, %s::jsonb, %s)
     ON CONFLICT (consumer, event_id, stream, stream_sequence) DO UPDATE SET attempts = h.attempts"""
@@ -60,8 +62,8 @@ class Backlog:
 
     rows: int = 0  # as the latest search has counted them, with this replica's changes since
     next_search: float = 0
-    # The places of the loops' rows. A failure ends its session, so a row has no lock until the next login.
-    taken: set[int] = field(default_factory=set)
+    # The places of the loops' rows. A failure ends its session, and with it the row's lock.
+    in_work: set[int] = field(default_factory=set)
 
     def is_full(self) -> bool:
         return self.rows >= _MOST_ROWS
@@ -107,13 +109,13 @@ class Queues:
     async def take(self) -> Row | None:
         """Return a free first row, which the caller must release."""
         while row := await self._find():
-            if row.place not in self._backlog.taken:
-                self._backlog.taken.add(row.place)
+            if row.place not in self._backlog.in_work:
+                self._backlog.in_work.add(row.place)
                 return row
         return None
 
     def release(self, row: Row) -> None:
-        self._backlog.taken.remove(row.place)
+        self._backlog.in_work.remove(row.place)
 
     async def delete(self, row: Row) -> None:
         queue = (*self._service, row.queue)
@@ -150,7 +152,7 @@ class Queues:
     async def _search(self) -> Row | None:
         began = time.monotonic()
         self._backlog.next_search = began + _search_interval(0)  # so the other loops do not search meanwhile
-        rows, *found = await self._db.row(_SEARCH, *self._service, list(self._backlog.taken), self._locks)
+        rows, *found = await self._db.row(_SEARCH, *self._service, list(self._backlog.in_work), self._locks)
         now = time.monotonic()
         self._backlog.next_search = now + _search_interval(now - began)
         self._backlog.rows = rows
