@@ -187,7 +187,9 @@ func serializableRole(s *site) {
 
 // A migration that moves the tables begins with processed_events. An event that had inbox_held by then would deadlock.
 func orderOfLocks(s *site) {
-	s.awaitLog(s.replica(), ready)
+	s.publish("first") // until its first ack, a service also waits for the table in its checks
+	s.replica()
+	s.expectEffects("first")
 	migration := sandbox.Connect(s.T, s.Database)
 	_, err := migration.Exec(s.T.Context(), `BEGIN; LOCK processed_events`)
 	s.Must(err)
@@ -195,7 +197,7 @@ func orderOfLocks(s *site) {
 	s.Await(`EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation')`)
 	_, err = migration.Exec(s.T.Context(), `LOCK inbox_dead, inbox_held NOWAIT; COMMIT`)
 	s.Must(err)
-	s.expectEffects("works")
+	s.expectEffects("first", "works")
 }
 
 // The look-ups in inbox_held steer the planner, also inside the handler's transaction.
