@@ -128,6 +128,10 @@ func TestProcedureConvertToPartitions(t *testing.T) {
 				_, output := p.run("relay status --json")
 				return strings.Contains(output, `"slot_gap"`), nil
 			})
+			stored := p.quoted("the stored set-up")
+			sandbox.WaitFor(t, harness.Limit, "the leader stores both tables in the set-up", func() (bool, error) {
+				return strings.Contains(p.log(), stored), nil
+			})
 			p.succeeds(p.quoted("relay repair"))
 			p.judge(aftermath{})
 
