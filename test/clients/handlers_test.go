@@ -164,6 +164,21 @@ func oddMessages(s *site) {
 	s.expectRows(`SELECT id FROM effects WHERE seen = 'outbox.büro.placed Zürich 李 408' ORDER BY n`, "o'b%s$1", "is permanent")
 }
 
+// The claim is sent with BEGIN, so the client quotes its values, including the fingerprint.
+func quotedValues(s *site) {
+	ids := []string{`a'; --`, `b\'c\`, `c $1 $2 $& $$`, `d %s %(x)s %% {row}`, `e 李😀`}
+	for _, id := range slices.Concat(ids, ids) {
+		m := event(id)
+		m.Header.Set(outbox.HeaderAggregateID, strings.Join(ids, ""))
+		m.Header.Set(outbox.HeaderPosition, "orders@1 0/1 0")
+		s.publishMsg(m)
+	}
+	s.replica()
+	s.expectEffects(ids...)
+	s.expectRows(`SELECT event_id FROM processed_events WHERE length(fingerprint) = 24 ORDER BY 1`, ids...)
+	s.expectDead()
+}
+
 // nats.go refuses to send this name. Python's client skips such a header, and TypeScript's refuses them all.
 func unreadableHeader(s *site) {
 	const headers = "NATS/1.0\r\nNats-Msg-Id: odd\r\nno name: 1\r\n\r\n"

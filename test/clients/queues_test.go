@@ -74,6 +74,22 @@ func defaultDrainsQueues(s *site) {
 	s.expectRows(`SELECT id FROM effects WHERE id <> 'passes' ORDER BY n`, "waits at the gate", "behind")
 }
 
+// A lost ack brings an event again while its row is in work. Waiting for that claim would stop all aggregates.
+func secondDeliveryOfARow(s *site) {
+	s.Exec(inbox.DDL())
+	s.Exec(closeGate)
+	s.hold("OUTBOX", s.aggregate, "waits at the gate")
+	s.replica("TIMEOUT=3600")
+	s.Await(`EXISTS (SELECT ` + atTheGate + `)`)
+	s.publish("waits at the gate")
+	s.publishOf("other", "passes", "works")
+	s.replica("TIMEOUT=3600")
+	s.expectEffects("passes")
+	s.Exec(openGate)
+	s.Await(`NOT EXISTS (SELECT FROM inbox_held)`)
+	s.expectEffects("waits at the gate", "passes")
+}
+
 // The pause has the row's lock, so that idle loops do not use up the attempts. The alert needs an unchanged due_at.
 func failingEventKeepsItsRow(s *site) {
 	s.Exec(inbox.DDL())

@@ -148,8 +148,10 @@ func otherEncoding(s *site, encoding string) {
 	s.Exec(`CREATE DATABASE legacy TEMPLATE template0 LOCALE 'C' ENCODING ` + encoding)
 	s.useDatabase(pg.URL("legacy"))
 	s.Exec(ownTables)
-	s.publish("first")
+	s.Exec(`SET client_encoding = UTF8`)
+	s.publish("Zürich")
 	replica := s.replica()
-	s.expectEffects("first")
+	s.expectEffects("Zürich")
+	s.expectRows(`SELECT event_id FROM processed_events`, "Zürich")
 	s.expectLines(replica, "cannot record", 0)
 }

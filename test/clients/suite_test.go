@@ -122,6 +122,7 @@ func guardCases() cases {
 		"mistakes behind PgBouncer":    mistakesBehindPgBouncer,
 		"timeouts":                     timeouts,
 		"odd messages":                 oddMessages,
+		"quoted values":                quotedValues,
 		"unreadable header":            unreadableHeader,
 		"frozen replica":               frozenReplica,
 		"read-only database":           readOnlyDatabase,
@@ -175,6 +176,7 @@ func setupCases() cases {
 		"URL's function hangs":      urlFunctionHangs,
 		"log of a failure":          logOfAFailure,
 		"default drains the queues": defaultDrainsQueues,
+		"second delivery of a row":  secondDeliveryOfARow,
 		"order of locks":            orderOfLocks,
 	}
 }

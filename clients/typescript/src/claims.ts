@@ -1,18 +1,21 @@
 // Records an event's id in processed_events, inside the transaction of its effect.
 
+import type pg from "pg";
 import type { Access } from "./access.js";
-import type { Database } from "./database.js";
+import { type Database, OutOfTurnError, withValues } from "./database.js";
 import { type Event, isRepaired } from "./event.js";
 import { collide, fingerprintOf, qualifiedId } from "./fingerprint.js";
 
 const KEY = "WHERE consumer = $1 AND event_id = $2";
 // With the key as its target, a claim fails if that key is dropped, or if another key would hide the event.
 // A dead letter whose claim was deleted, as for a replay, goes too, because its retry would repeat the effect.
-const claimOf = (row: string): string => `WITH
-  claimed AS (INSERT INTO processed_events ${row} ON CONFLICT (consumer, event_id) DO NOTHING RETURNING 1),
-  revived AS (DELETE FROM inbox_dead ${KEY} AND EXISTS (TABLE claimed)) TABLE claimed`;
-const PLAIN_CLAIM = claimOf("(consumer, event_id) VALUES ($1::text, $2::text)");
-const FINGERPRINTED_CLAIM = claimOf("(consumer, event_id, fingerprint) VALUES ($1::text, $2::text, $3)");
+// It follows a WITH query named turn. The result is 1 for a new id, NULL for a known one, and no row out of turn.
+const claimOf = (row: string): string => `
+  claimed AS (INSERT INTO processed_events ${row} FROM turn ON CONFLICT (consumer, event_id) DO NOTHING RETURNING 1),
+  revived AS (DELETE FROM inbox_dead ${KEY} AND EXISTS (TABLE claimed))
+  SELECT (TABLE claimed) AS "isNew" FROM turn`;
+const PLAIN_CLAIM = claimOf("(consumer, event_id) SELECT $1::text, $2::text");
+const FINGERPRINTED_CLAIM = claimOf("(consumer, event_id, fingerprint) SELECT $1::text, $2::text, decode($3, 'hex')");
 const READ_FINGERPRINT = `SELECT encode(fingerprint, 'hex') AS hex FROM processed_events ${KEY}`;
 const RENEW = `UPDATE processed_events SET processed_at = now() ${KEY}`;
 
@@ -24,6 +27,18 @@ const WRITE_WAL = `DO $$BEGIN PERFORM pg_logical_emit_message(true, '', ''); RAI
 const LOCK_IF_STANDBY = `SELECT pg_advisory_xact_lock(hashtextextended($1, 0))
   WHERE current_setting('synchronous_standby_names') <> ''
   AND EXISTS (SELECT FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))`;
+
+type Claimed = { isNew: 1 | null };
+
+/** A query that returns a row if it is an event's turn. Out of turn, a claim does not wait for another loop's. */
+export interface Turn {
+  text: string;
+  values: unknown[];
+  /** The statements that must precede it, each with its semicolon. */
+  settings?: string;
+}
+
+export const ANY_TIME: Turn = { text: "SELECT", values: [] };
 
 /** One loop owns it. */
 export class Claims {
@@ -37,27 +52,55 @@ export class Claims {
     this.#access = access;
   }
 
+  /** A handler's transaction that opens with the claim. The work gets the recorded id, as from `claim`. */
+  async transaction(event: Event, turn: Turn, work: (client: pg.Client, id?: string) => Promise<void>): Promise<void> {
+    const fingerprint = this.#fingerprintOf(event);
+    const opening = this.#statement(turn, event.id, fingerprint);
+    await this.#db.transaction<Claimed>(async (client, row) => {
+      if (!row) throw new OutOfTurnError();
+      const claimedId = row.isNew ? event.id : await this.#resolveConflict(event, fingerprint);
+      await work(client, claimedId);
+    }, opening);
+  }
+
   /** Returns the recorded id, or nothing for a duplicate. It is not the event's own if another source has used that. */
   async claim(event: Event): Promise<string | undefined> {
-    const fingerprint = this.#access.fingerprints ? fingerprintOf(event) : undefined;
-    if (await this.#insert(event, event.id, fingerprint)) return event.id;
+    const fingerprint = this.#fingerprintOf(event);
+    const isNew = await this.#insert(event.id, fingerprint);
+    return isNew ? event.id : this.#resolveConflict(event, fingerprint);
+  }
+
+  /** The event's id is already recorded, for this event or for one of another source. */
+  async #resolveConflict(event: Event, fingerprint?: Buffer): Promise<string | undefined> {
+    await this.#renew(event, event.id);
     if (fingerprint && collide(fingerprint, await this.#storedFingerprint(event))) {
       const substitute = qualifiedId(event);
-      if (await this.#insert(event, substitute)) return substitute;
+      if (await this.#insert(substitute)) return substitute;
+      await this.#renew(event, substitute);
     }
     const hasStandby = await this.#db.row(LOCK_IF_STANDBY, `relay inbox ${this.#name} ${event.id}`);
     if (hasStandby) await this.#db.query(WRITE_WAL);
     return undefined;
   }
 
-  async #insert(event: Event, id: string, fingerprint?: Buffer): Promise<boolean> {
-    const claimed = fingerprint
-      ? await this.#db.row(FINGERPRINTED_CLAIM, this.#name, id, fingerprint)
-      : await this.#db.row(PLAIN_CLAIM, this.#name, id);
-    if (claimed) return true;
-    // The id must outlive a repair's copy, too.
+  async #insert(id: string, fingerprint?: Buffer): Promise<boolean> {
+    const row = await this.#db.row<Claimed>(this.#statement(ANY_TIME, id, fingerprint));
+    return Boolean(row?.isNew);
+  }
+
+  #statement({ text, values, settings = "" }: Turn, id: string, fingerprint?: Buffer): string {
+    const head = `${settings} WITH turn AS (${withValues(text, values)}),`;
+    if (fingerprint) return head + withValues(FINGERPRINTED_CLAIM, [this.#name, id, fingerprint.toString("hex")]);
+    return head + withValues(PLAIN_CLAIM, [this.#name, id]);
+  }
+
+  /** The id must outlive a repair's copy, too. */
+  async #renew(event: Event, id: string): Promise<void> {
     if (isRepaired(event) && this.#access.renewals) await this.#db.query(RENEW, this.#name, id);
-    return false;
+  }
+
+  #fingerprintOf(event: Event): Buffer | undefined {
+    return this.#access.fingerprints ? fingerprintOf(event) : undefined;
   }
 
   async #storedFingerprint(event: Event): Promise<Buffer> {

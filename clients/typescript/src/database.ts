@@ -24,13 +24,7 @@ const READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 /** The SQLSTATEs of an invalid value and of an unknown name. */
 const REFUSED_SETTING = ["22023", "42704"];
 
-/** A query that returns a row if it is an event's turn. It is sent with BEGIN, so it costs no round trip. */
-export interface Turn {
-  text: string;
-  values: unknown[];
-}
-
-/** The query of a Turn has returned no row, and its transaction is rolled back. */
+/** It is not the event's turn. No handler has run, so the transaction is rolled back and its connection kept. */
 export class OutOfTurnError extends Error {}
 
 /** Connects when it is needed. One loop owns it. */
@@ -78,19 +72,22 @@ export class Database {
     this.close();
   }
 
-  /** A handler's transaction. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError. */
-  async transaction(work: (client: pg.Client) => Promise<void>, turn?: Turn): Promise<void> {
+  /**
+   * A handler's transaction. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError.
+   *
+   * The opening query is sent with BEGIN, so it costs no round trip. The work gets its first row, if there is one.
+   */
+  async transaction<Row>(work: (client: pg.Client, row?: Row) => Promise<void>, opening = "SELECT"): Promise<void> {
     const client = await this.connect();
-    const check = turn ? withValues(turn.text, turn.values) : "";
-    const { rowCount } = await send(client, `BEGIN; ${this.#limits(this.#timeout)}; ${DURABLE}; ${GUARD}; ${check}`);
-    if (turn && rowCount === 0) {
-      await send(client, "ROLLBACK");
-      throw new OutOfTurnError();
-    }
     try {
-      await work(client);
+      const { rows } = await send(client, `BEGIN; ${this.#limits(this.#timeout)}; ${DURABLE}; ${GUARD}; ${opening}`);
+      await work(client, rows[0]);
       await this.#commitEffect(client);
     } catch (err) {
+      if (err instanceof OutOfTurnError) {
+        await send(client, "ROLLBACK");
+        throw err;
+      }
       this.close(); // unlike a ROLLBACK, this waits for no statement that the handler has left running
       throw err;
     }
@@ -199,7 +196,13 @@ async function send(client: pg.Client, text: string, values: unknown[] = []): Pr
   return Array.isArray(results) ? results.at(-1) : results;
 }
 
-function withValues(text: string, values: unknown[]): string {
+/**
+ * Quotes the values into the text, because PostgreSQL binds them only for a single statement.
+ *
+ * A text without values stays as it is, because it may be an earlier result, whose values can contain $1.
+ */
+export function withValues(text: string, values: unknown[]): string {
+  if (values.length === 0) return text;
   return text.replace(/\$(\d+)/g, (_, n) => literalOf(values[n - 1]));
 }
 

@@ -3,9 +3,9 @@
 import type pg from "pg";
 import type { Access } from "./access.js";
 import { Attempt } from "./attempt.js";
-import { Claims } from "./claims.js";
+import { Claims, type Turn } from "./claims.js";
 import type { Config } from "./config.js";
-import type { Database, Turn } from "./database.js";
+import type { Database } from "./database.js";
 import { DeadLetters } from "./dead.js";
 import { AttemptError, PermanentError } from "./errors.js";
 import { committedAt, type Event, headerOf, labelOf, microsOf } from "./event.js";
@@ -42,9 +42,9 @@ export class Inbox {
   }
 
   /** Returns true once the event's effect or its dead letter has committed, and false if it is to be tried again. */
-  async settle(event: Event, attempt: number, turn?: Turn): Promise<boolean> {
+  async settle(event: Event, attempt: number, turn: Turn): Promise<boolean> {
     try {
-      await this.#db.transaction((client) => this.#attempt(client, event), turn);
+      await this.#claims.transaction(event, turn, (client, claimedId) => this.#attempt(client, event, claimedId));
     } catch (failure) {
       if (!(failure instanceof AttemptError)) throw failure;
       if (!failure.permanent && attempt < this.#config.attempts) {
@@ -85,8 +85,7 @@ export class Inbox {
     return true;
   }
 
-  async #attempt(client: pg.Client, event: Event): Promise<void> {
-    const claimedId = await this.#claims.claim(event);
+  async #attempt(client: pg.Client, event: Event, claimedId?: string): Promise<void> {
     if (claimedId === undefined) return;
     if (claimedId !== event.id) throw permanent(collision(event.id));
     if (event.id !== headerOf(event, "Nats-Msg-Id")) throw permanent(NO_ID);

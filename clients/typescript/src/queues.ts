@@ -7,8 +7,9 @@
 import { createHash } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Access } from "./access.js";
+import { ANY_TIME, type Turn } from "./claims.js";
 import type { Config } from "./config.js";
-import type { Database, Turn } from "./database.js";
+import type { Database } from "./database.js";
 import { aggregateOf, COLUMNS, type Event, type EventRow, fromRow, SELECTED, storable, toRow } from "./event.js";
 
 const MOST_ROWS = 1000; // a longer backlog stays in the stream, where relay status sees it
@@ -28,7 +29,7 @@ const BY_PAGE = "SET LOCAL enable_indexscan = off";
 
 // It runs in the handler's transaction, so it resets enable_sort, with NULL. Its WITH only locks processed_events first,
 // as a migration of the inbox's tables does, with which it could otherwise deadlock.
-const HAS_NO_QUEUE = `${BY_KEY}; WITH locked AS (SELECT FROM processed_events)
+const HAS_NO_QUEUE = `WITH locked AS (SELECT FROM processed_events)
   SELECT set_config('enable_sort', NULL, true) WHERE (SELECT place ${FIRST}) IS NULL`;
 // A second delivery writes too, so that its commit also waits for a synchronous standby.
 const STORE = `INSERT INTO inbox_held AS h (consumer, aggregate_id, ${COLUMNS})
@@ -102,8 +103,9 @@ export class Queues {
   }
 
   /** An event that comes straight from JetStream has its turn unless its aggregate has a queue. */
-  turnOf(event: Event): Turn | undefined {
-    return this.#access.queues ? { text: HAS_NO_QUEUE, values: [...this.#service, queueOf(event)] } : undefined;
+  turnOf(event: Event): Turn {
+    if (!this.#access.queues) return ANY_TIME;
+    return { text: HAS_NO_QUEUE, values: [...this.#service, queueOf(event)], settings: `${BY_KEY};` };
   }
 
   async store(event: Event): Promise<void> {

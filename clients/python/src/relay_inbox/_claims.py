@@ -1,17 +1,25 @@
 """Records an event's id in processed_events, inside the transaction of its effect."""
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+
 from ._access import Access
-from ._database import Database
+from ._connection import Connection
+from ._database import Database, OutOfTurnError
 from ._event import Event
 from ._fingerprint import collide, fingerprint_of, qualified_id
 
 _KEY = "WHERE consumer = %s AND event_id = %s"
 # With the key as its target, a claim fails if that key is dropped, or if another key would hide the event.
 # A dead letter whose claim was deleted, as for a replay, goes too, because its retry would repeat the effect.
-_CLAIM = f"""WITH claimed AS (INSERT INTO processed_events {{row}} ON CONFLICT (consumer, event_id) DO NOTHING RETURNING 1),
-    revived AS (DELETE FROM inbox_dead {_KEY} AND EXISTS (TABLE claimed)) TABLE claimed"""
-_PLAIN_CLAIM = _CLAIM.format(row="(consumer, event_id) VALUES (%s, %s)")
-_FINGERPRINTED_CLAIM = _CLAIM.format(row="(consumer, event_id, fingerprint) VALUES (%s, %s, %s)")
+# It follows a WITH query named turn. The result is 1 for a new id, NULL for a known one, and no row out of turn.
+_CLAIM = f"""
+    claimed AS (INSERT INTO processed_events {{row}} FROM turn ON CONFLICT (consumer, event_id) DO NOTHING RETURNING 1),
+    revived AS (DELETE FROM inbox_dead {_KEY} AND EXISTS (TABLE claimed))
+    SELECT (TABLE claimed) FROM turn"""
+_PLAIN_CLAIM = _CLAIM.format(row="(consumer, event_id) SELECT %s, %s")
+_FINGERPRINTED_CLAIM = _CLAIM.format(row="(consumer, event_id, fingerprint) SELECT %s, %s, %s")
 _READ_FINGERPRINT = f"SELECT fingerprint FROM processed_events {_KEY}"
 _RENEW = f"UPDATE processed_events SET processed_at = now() {_KEY}"
 
@@ -25,6 +33,18 @@ _LOCK_IF_STANDBY = """SELECT pg_advisory_xact_lock(hashtextextended(%s, 0))
     AND EXISTS (SELECT FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))"""
 
 
+@dataclass(frozen=True)
+class Turn:
+    """A query that returns a row if it is an event's turn. Out of turn, a claim does not wait for another loop's."""
+
+    sql: str
+    values: tuple[object, ...] = ()
+    settings: str = ""  # the statements that must precede it, each with its semicolon
+
+
+ANY_TIME = Turn("SELECT")
+
+
 class Claims:
     """One loop owns it."""
 
@@ -33,31 +53,56 @@ class Claims:
         self._db = db
         self._access = access
 
+    @asynccontextmanager
+    async def transaction(self, event: Event, turn: Turn) -> AsyncIterator[tuple[Connection, str | None]]:
+        """A handler's transaction that opens with the claim. The block gets the recorded id, as from `claim`."""
+        fingerprint = self._fingerprint_of(event)
+        sql, values = self._statement(turn, event.id, fingerprint)
+        async with self._db.transaction(sql, *values) as (tx, row):
+            if not row:
+                raise OutOfTurnError
+            (is_new,) = row
+            claimed_id = event.id if is_new else await self._resolve_conflict(event, fingerprint)
+            yield tx, claimed_id
+
     async def claim(self, event: Event) -> str | None:
         """Return the recorded id, or None for a duplicate. It is not the event's own if another source has used that."""
-        fingerprint = fingerprint_of(event) if self._access.fingerprints else None
-        if await self._insert(event, event.id, fingerprint):
-            return event.id
+        fingerprint = self._fingerprint_of(event)
+        is_new = await self._insert(event.id, fingerprint)
+        return event.id if is_new else await self._resolve_conflict(event, fingerprint)
+
+    async def _resolve_conflict(self, event: Event, fingerprint: bytes | None) -> str | None:
+        """The event's id is already recorded, for this event or for one of another source."""
+        await self._renew(event, event.id)
         if fingerprint and collide(fingerprint, await self._stored_fingerprint(event)):
             substitute = qualified_id(event)
-            if await self._insert(event, substitute, None):
+            if await self._insert(substitute, None):
                 return substitute
+            await self._renew(event, substitute)
         has_standby = await self._db.row(_LOCK_IF_STANDBY, f"relay inbox {self._name} {event.id}")
         if has_standby:
             await self._db.execute(_WRITE_WAL)
         return None
 
-    async def _insert(self, event: Event, event_id: str, fingerprint: bytes | None) -> bool:
+    async def _insert(self, event_id: str, fingerprint: bytes | None) -> bool:
+        sql, values = self._statement(ANY_TIME, event_id, fingerprint)
+        (is_new,) = await self._db.row(sql, *values)
+        return bool(is_new)
+
+    def _statement(self, turn: Turn, event_id: str, fingerprint: bytes | None) -> tuple[str, tuple[object, ...]]:
+        head = f"{turn.settings} WITH turn AS ({turn.sql}),"
         key = (self._name, event_id)
         if fingerprint:
-            claimed = await self._db.row(_FINGERPRINTED_CLAIM, *key, fingerprint, *key)
-        else:
-            claimed = await self._db.row(_PLAIN_CLAIM, *key, *key)
-        if claimed:
-            return True
-        if event.is_repaired and self._access.renewals:  # the id must outlive a repair's copy, too
-            await self._db.execute(_RENEW, *key)
-        return False
+            return head + _FINGERPRINTED_CLAIM, (*turn.values, *key, fingerprint, *key)
+        return head + _PLAIN_CLAIM, (*turn.values, *key, *key)
+
+    async def _renew(self, event: Event, event_id: str) -> None:
+        """The id must outlive a repair's copy, too."""
+        if event.is_repaired and self._access.renewals:
+            await self._db.execute(_RENEW, self._name, event_id)
+
+    def _fingerprint_of(self, event: Event) -> bytes | None:
+        return fingerprint_of(event) if self._access.fingerprints else None
 
     async def _stored_fingerprint(self, event: Event) -> bytes | None:
         row = await self._db.row(_READ_FINGERPRINT, self._name, event.id)

@@ -7,7 +7,6 @@ import socket
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
 from typing import Any
 
 import psycopg
@@ -21,7 +20,8 @@ from ._connection import Connection
 from ._errors import AttemptError, describe
 from ._login import Login
 
-_Cursor = psycopg.AsyncCursor[tuple[Any, ...]]
+_Row = tuple[Any, ...]
+_Cursor = psycopg.AsyncCursor[_Row]
 
 _DEADLINE_SECONDS = 12  # a proxy or a pooler keeps TCP alive in front of a silent server
 _IDLE_SECONDS = 5
@@ -36,16 +36,8 @@ _GUARD = "DECLARE inbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a han
 _READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
 
 
-@dataclass(frozen=True)
-class Turn:
-    """A query that returns a row if it is an event's turn. It is sent with BEGIN, so it costs no round trip."""
-
-    sql: str
-    values: tuple[object, ...]
-
-
 class OutOfTurnError(Exception):
-    """The query of a Turn has returned no row, and its transaction is rolled back."""
+    """It is not the event's turn. No handler has run, so the transaction is rolled back and its connection kept."""
 
 
 class Database:
@@ -77,17 +69,21 @@ class Database:
             self._connection = None
 
     @asynccontextmanager
-    async def transaction(self, turn: Turn | None = None) -> AsyncIterator[Connection]:
-        """A handler's transaction. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError."""
+    async def transaction(self, opening: str = "SELECT", *values: object) -> AsyncIterator[tuple[Connection, _Row]]:
+        """A handler's transaction. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError.
+
+        The opening query is sent with BEGIN, so it costs no round trip. The block gets its first row, as from `row`.
+        """
         connection = await self.connect()
-        check = _with_values(connection, turn.sql, turn.values) if turn else ""
-        cursor = await _send(connection, f"BEGIN; {self._limits(self._timeout)}; {_DURABLE}; {_GUARD}; {check}")
-        if turn and cursor.rowcount == 0:
-            await _send(connection, "ROLLBACK")
-            raise OutOfTurnError
+        begin = f"BEGIN; {self._limits(self._timeout)}; {_DURABLE}; {_GUARD}"
         try:
-            yield connection
+            cursor = await _send(connection, f"{begin}; {opening}", values, quote=True)
+            row = await cursor.fetchone() or ()
+            yield connection, row
             await self._commit_effect(connection)
+        except OutOfTurnError:
+            await _send(connection, "ROLLBACK")
+            raise
         except BaseException:
             await self.close()  # unlike a ROLLBACK, this waits for no statement that the handler has left running
             raise
@@ -113,12 +109,12 @@ class Database:
         connection = await self.connect()
         if connection.pgconn.transaction_status != TransactionStatus.IDLE:
             return await _send(connection, sql, values)
-        statement = _with_values(connection, sql, values)
-        cursor = await _send(connection, f"{_READ_COMMITTED}; {self._limits(_DEADLINE_SECONDS)}; {statement}")
+        settings = f"{_READ_COMMITTED}; {self._limits(_DEADLINE_SECONDS)}"
+        cursor = await _send(connection, f"{settings}; {sql}", values, quote=True)
         self._used_at = time.monotonic()
         return cursor
 
-    async def row(self, sql: str, *values: object) -> tuple[Any, ...]:
+    async def row(self, sql: str, *values: object) -> _Row:
         """Return the first row, or an empty tuple."""
         cursor = await self.execute(sql, *values)
         return await cursor.fetchone() or ()
@@ -160,10 +156,6 @@ async def _can_watch_client(connection: Connection) -> bool:
     return True
 
 
-def _with_values(connection: Connection, sql: str, values: tuple[object, ...]) -> str:
-    return psycopg.AsyncClientCursor(connection).mogrify(sql, values or None)
-
-
 class _TextLoader(Loader):
     """With the encoding SQL_ASCII, psycopg would return text as bytes."""
 
@@ -171,10 +163,11 @@ class _TextLoader(Loader):
         return bytes(data).decode(errors="replace")
 
 
-async def _send(connection: Connection, sql: str, values: tuple[object, ...] = ()) -> _Cursor:
+async def _send(connection: Connection, sql: str, values: tuple[object, ...] = (), *, quote: bool = False) -> _Cursor:
     """Return the result of the last statement, or hang up at the deadline.
 
     It never cancels: that would end a commit's wait for the synchronous standby, and report a success.
+    With quote, the values become part of the text, because PostgreSQL binds them only for a single statement.
     """
     is_late = False
 
@@ -184,7 +177,8 @@ async def _send(connection: Connection, sql: str, values: tuple[object, ...] = (
         with suppress(OSError, psycopg.Error), socket.socket(fileno=socket.dup(connection.fileno())) as copy:
             copy.shutdown(socket.SHUT_RDWR)
 
-    cursor = psycopg.AsyncCursor(connection, row_factory=tuple_row)  # a handler may have changed the factories
+    cursor_class = psycopg.AsyncClientCursor if quote else psycopg.AsyncCursor
+    cursor = cursor_class(connection, row_factory=tuple_row)  # a handler may have changed the factories
     if connection.pgconn.parameter_status(b"client_encoding") == b"SQL_ASCII":
         cursor.adapters.register_loader("text", _TextLoader)
     deadline = asyncio.get_running_loop().call_later(_DEADLINE_SECONDS, hang_up)

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 from ._access import Access
 from ._attempt import call_handler
-from ._claims import Claims
+from ._claims import Claims, Turn
 from ._config import Config
 from ._connection import Connection
-from ._database import Database, Turn
+from ._database import Database
 from ._dead import DeadLetters
 from ._errors import AttemptError, PermanentError
 from ._event import Event
@@ -42,7 +42,7 @@ class Inbox:
         self._dead = DeadLetters(config, db)
         self._last_reason = ""
 
-    async def settle(self, event: Event, attempt: int, turn: Turn | None) -> bool:
+    async def settle(self, event: Event, attempt: int, turn: Turn) -> bool:
         """Return True once the event's effect or its dead letter has committed, and False if it is to be tried again."""
         try:
             await self._attempt(event, turn)
@@ -69,7 +69,7 @@ class Inbox:
             return False
         label = f"event_id={event_id!r}"
         try:
-            async with self._db.transaction() as tx:
+            async with self._db.transaction() as (tx, _):
                 if event := await self._dead.take_request(event_id):
                     label = event.label
                     await self._retry(tx, event)
@@ -79,9 +79,8 @@ class Inbox:
             log.error("an event stays a dead letter: %s reason=%r", label, reason, exc_info=_trace_of(failure))
         return True
 
-    async def _attempt(self, event: Event, turn: Turn | None) -> None:
-        async with self._db.transaction(turn) as tx:
-            claimed_id = await self._claims.claim(event)
+    async def _attempt(self, event: Event, turn: Turn) -> None:
+        async with self._claims.transaction(event, turn) as (tx, claimed_id):
             if claimed_id is None:
                 return
             if claimed_id != event.id:

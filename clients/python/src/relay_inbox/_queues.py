@@ -12,8 +12,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ._access import Access
+from ._claims import ANY_TIME, Turn
 from ._config import Config
-from ._database import Database, Turn
+from ._database import Database
 from ._event import COLUMNS, SELECTED, Event, storable
 
 _MOST_ROWS = 1000  # a longer backlog stays in the stream, where relay status sees it
@@ -33,7 +34,7 @@ _BY_PAGE = "SET LOCAL enable_indexscan = off"
 
 # It runs in the handler's transaction, so it resets enable_sort, with NULL. Its WITH only locks processed_events first,
 # as a migration of the inbox's tables does, with which it could otherwise deadlock.
-_HAS_NO_QUEUE = f"""{_BY_KEY}; WITH locked AS (SELECT FROM processed_events)
+_HAS_NO_QUEUE = f"""WITH locked AS (SELECT FROM processed_events)
     SELECT set_config('enable_sort', NULL, true) WHERE (SELECT place {_FIRST}) IS NULL"""
 # A second delivery writes too, so that its commit also waits for a synchronous standby.
 _STORE = f"""INSERT INTO inbox_held AS h (consumer, aggregate_id, {COLUMNS}) VALUES (%s, %s, %s, %s, %s, %s, %s::jsonb, %s)
@@ -95,9 +96,11 @@ class Queues:
         self._next_queue: str | None = None
         self._must_search = False
 
-    def turn_of(self, event: Event) -> Turn | None:
+    def turn_of(self, event: Event) -> Turn:
         """An event that comes straight from JetStream has its turn unless its aggregate has a queue."""
-        return Turn(_HAS_NO_QUEUE, (*self._service, _queue_of(event))) if self._access.queues else None
+        if not self._access.queues:
+            return ANY_TIME
+        return Turn(_HAS_NO_QUEUE, (*self._service, _queue_of(event)), settings=f"{_BY_KEY};")
 
     async def store(self, event: Event) -> None:
         queue = _queue_of(event)
