@@ -167,16 +167,18 @@ func oddMessages(s *site) {
 // The claim is sent with BEGIN, so the client quotes its values, including the fingerprint.
 func quotedValues(s *site) {
 	ids := []string{`a'; --`, `b\'c\`, `c $1 $2 $& $$`, `d %s %(x)s %% {row}`, `e 李😀`}
+	all := strings.Join(ids, "")
 	for _, id := range slices.Concat(ids, ids) {
 		m := event(id)
-		m.Header.Set(outbox.HeaderAggregateID, strings.Join(ids, ""))
+		m.Header.Set(outbox.HeaderAggregateID, all)
 		m.Header.Set(outbox.HeaderPosition, "orders@1 0/1 0")
 		s.publishMsg(m)
 	}
+	s.publishOf(all, all, "is permanent")
 	s.replica()
 	s.expectEffects(ids...)
 	s.expectRows(`SELECT event_id FROM processed_events WHERE length(fingerprint) = 24 ORDER BY 1`, ids...)
-	s.expectDead()
+	s.expectRows(`SELECT event_id FROM processed_events JOIN inbox_dead USING (consumer, event_id)`, all)
 }
 
 // nats.go refuses to send this name. Python's client skips such a header, and TypeScript's refuses them all.

@@ -217,13 +217,20 @@ func orderOfLocks(s *site) {
 }
 
 // The look-ups in inbox_held steer the planner, also inside the handler's transaction.
+// A claim that is planned without enable_sort must not have JIT, or a row policy that sorts is compiled for each event.
 func plannerSettings(s *site) {
-	s.Exec(`ALTER TABLE effects ADD settings text
-		DEFAULT current_setting('enable_sort') || ' ' || current_setting('enable_indexscan')`)
+	s.Exec(inbox.DDL())
+	s.Exec(`ALTER DATABASE ` + fixture.Ident(s.Conn.Config().Database) + ` SET jit = on`)
+	// The planner itself calls an immutable function.
+	s.Exec(`CREATE FUNCTION planned_with(text) RETURNS bool IMMUTABLE RETURN current_setting($1)::bool;
+		ALTER TABLE processed_events ADD compiles_sorts bool DEFAULT (planned_with('jit') AND NOT planned_with('enable_sort'));
+		ALTER TABLE effects ADD settings bool[]
+			DEFAULT ARRAY[planned_with('enable_sort'), planned_with('enable_indexscan'), planned_with('jit')]`)
 	s.publish("works")
 	s.replica()
 	s.expectEffects("works")
-	s.expectRows(`SELECT settings FROM effects`, "on on")
+	s.expectRows(`SELECT settings::text FROM effects`, "{t,t,t}")
+	s.expectRows(`SELECT compiles_sorts::text FROM processed_events`, "false")
 }
 
 // Under an old snapshot, as during pg_dump, the deleted rows stay, and an event must not read them all.

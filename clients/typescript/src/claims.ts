@@ -13,7 +13,7 @@ const KEY = "WHERE consumer = $1 AND event_id = $2";
 const claimOf = (row: string): string => `
   claimed AS (INSERT INTO processed_events ${row} FROM turn ON CONFLICT (consumer, event_id) DO NOTHING RETURNING 1),
   revived AS (DELETE FROM inbox_dead ${KEY} AND EXISTS (TABLE claimed))
-  SELECT (TABLE claimed) AS "isNew" FROM turn`;
+  SELECT (TABLE claimed) AS inserted FROM turn`;
 const PLAIN_CLAIM = claimOf("(consumer, event_id) SELECT $1::text, $2::text");
 const FINGERPRINTED_CLAIM = claimOf("(consumer, event_id, fingerprint) SELECT $1::text, $2::text, decode($3, 'hex')");
 const READ_FINGERPRINT = `SELECT encode(fingerprint, 'hex') AS hex FROM processed_events ${KEY}`;
@@ -28,14 +28,18 @@ const LOCK_IF_STANDBY = `SELECT pg_advisory_xact_lock(hashtextextended($1, 0))
   WHERE current_setting('synchronous_standby_names') <> ''
   AND EXISTS (SELECT FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))`;
 
-type Claimed = { isNew: 1 | null };
+type Claimed = { inserted: 1 | null };
 
-/** A query that returns a row if it is an event's turn. Out of turn, a claim does not wait for another loop's. */
+/**
+ * A SELECT that returns one row if it is an event's turn, and otherwise none.
+ *
+ * Without that row nothing is inserted, so the loop does not wait for another loop's claim.
+ */
 export interface Turn {
   text: string;
   values: unknown[];
-  /** The statements that must precede it, each with its semicolon. */
-  settings?: string;
+  /** The statements that must precede it. */
+  settings?: string[];
 }
 
 export const ANY_TIME: Turn = { text: "SELECT", values: [] };
@@ -52,13 +56,17 @@ export class Claims {
     this.#access = access;
   }
 
-  /** A handler's transaction that opens with the claim. The work gets the recorded id, as from `claim`. */
-  async transaction(event: Event, turn: Turn, work: (client: pg.Client, id?: string) => Promise<void>): Promise<void> {
+  /** Opens a handler's transaction with the claim, or throws OutOfTurnError. The work gets the id, as from `claim`. */
+  async transaction(
+    event: Event,
+    turn: Turn,
+    work: (client: pg.Client, id: string | undefined) => Promise<void>,
+  ): Promise<void> {
     const fingerprint = this.#fingerprintOf(event);
     const opening = this.#statement(turn, event.id, fingerprint);
     await this.#db.transaction<Claimed>(async (client, row) => {
       if (!row) throw new OutOfTurnError();
-      const claimedId = row.isNew ? event.id : await this.#resolveConflict(event, fingerprint);
+      const claimedId = row.inserted ? event.id : await this.#resolveConflict(event, fingerprint);
       await work(client, claimedId);
     }, opening);
   }
@@ -85,11 +93,11 @@ export class Claims {
 
   async #insert(id: string, fingerprint?: Buffer): Promise<boolean> {
     const row = await this.#db.row<Claimed>(this.#statement(ANY_TIME, id, fingerprint));
-    return Boolean(row?.isNew);
+    return Boolean(row?.inserted);
   }
 
-  #statement({ text, values, settings = "" }: Turn, id: string, fingerprint?: Buffer): string {
-    const head = `${settings} WITH turn AS (${withValues(text, values)}),`;
+  #statement({ text, values, settings = [] }: Turn, id: string, fingerprint?: Buffer): string {
+    const head = [...settings, `WITH turn AS (${withValues(text, values)}),`].join("; ");
     if (fingerprint) return head + withValues(FINGERPRINTED_CLAIM, [this.#name, id, fingerprint.toString("hex")]);
     return head + withValues(PLAIN_CLAIM, [this.#name, id]);
   }

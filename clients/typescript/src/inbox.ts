@@ -85,7 +85,7 @@ export class Inbox {
     return true;
   }
 
-  async #attempt(client: pg.Client, event: Event, claimedId?: string): Promise<void> {
+  async #attempt(client: pg.Client, event: Event, claimedId: string | undefined): Promise<void> {
     if (claimedId === undefined) return;
     if (claimedId !== event.id) throw permanent(collision(event.id));
     if (event.id !== headerOf(event, "Nats-Msg-Id")) throw permanent(NO_ID);

@@ -35,11 +35,14 @@ _LOCK_IF_STANDBY = """SELECT pg_advisory_xact_lock(hashtextextended(%s, 0))
 
 @dataclass(frozen=True)
 class Turn:
-    """A query that returns a row if it is an event's turn. Out of turn, a claim does not wait for another loop's."""
+    """A SELECT that returns one row if it is an event's turn, and otherwise none.
+
+    Without that row nothing is inserted, so the loop does not wait for another loop's claim.
+    """
 
     sql: str
     values: tuple[object, ...] = ()
-    settings: str = ""  # the statements that must precede it, each with its semicolon
+    settings: tuple[str, ...] = ()  # the statements that must precede it
 
 
 ANY_TIME = Turn("SELECT")
@@ -55,14 +58,14 @@ class Claims:
 
     @asynccontextmanager
     async def transaction(self, event: Event, turn: Turn) -> AsyncIterator[tuple[Connection, str | None]]:
-        """A handler's transaction that opens with the claim. The block gets the recorded id, as from `claim`."""
+        """Open a handler's transaction with the claim, or raise OutOfTurnError. The block gets the id, as from `claim`."""
         fingerprint = self._fingerprint_of(event)
         sql, values = self._statement(turn, event.id, fingerprint)
         async with self._db.transaction(sql, *values) as (tx, row):
             if not row:
                 raise OutOfTurnError
-            (is_new,) = row
-            claimed_id = event.id if is_new else await self._resolve_conflict(event, fingerprint)
+            (inserted,) = row
+            claimed_id = event.id if inserted else await self._resolve_conflict(event, fingerprint)
             yield tx, claimed_id
 
     async def claim(self, event: Event) -> str | None:
@@ -86,11 +89,11 @@ class Claims:
 
     async def _insert(self, event_id: str, fingerprint: bytes | None) -> bool:
         sql, values = self._statement(ANY_TIME, event_id, fingerprint)
-        (is_new,) = await self._db.row(sql, *values)
-        return bool(is_new)
+        (inserted,) = await self._db.row(sql, *values)
+        return bool(inserted)
 
     def _statement(self, turn: Turn, event_id: str, fingerprint: bytes | None) -> tuple[str, tuple[object, ...]]:
-        head = f"{turn.settings} WITH turn AS ({turn.sql}),"
+        head = "; ".join([*turn.settings, f"WITH turn AS ({turn.sql}),"])
         key = (self._name, event_id)
         if fingerprint:
             return head + _FINGERPRINTED_CLAIM, (*turn.values, *key, fingerprint, *key)
