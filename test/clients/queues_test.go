@@ -217,20 +217,25 @@ func orderOfLocks(s *site) {
 }
 
 // The look-ups in inbox_held steer the planner, also inside the handler's transaction.
-// A claim that is planned without enable_sort must not have JIT, or a row policy that sorts is compiled for each event.
+// With enable_sort off they must not have JIT, or a row policy that sorts is compiled for each event.
 func plannerSettings(s *site) {
-	s.Exec(inbox.DDL())
-	s.Exec(`ALTER DATABASE ` + fixture.Ident(s.Conn.Config().Database) + ` SET jit = on`)
-	// The planner itself calls an immutable function.
+	role, login := s.narrowRole()
+	s.Exec(`GRANT ALL ON inbox_held TO ` + role)
+	// The planner itself calls an immutable function, so this policy divides by zero in such a statement.
 	s.Exec(`CREATE FUNCTION planned_with(text) RETURNS bool IMMUTABLE RETURN current_setting($1)::bool;
-		ALTER TABLE processed_events ADD compiles_sorts bool DEFAULT (planned_with('jit') AND NOT planned_with('enable_sort'));
+		ALTER TABLE inbox_held ENABLE ROW LEVEL SECURITY;
+		CREATE POLICY probe ON inbox_held USING (1 / (planned_with('enable_sort') OR NOT planned_with('jit'))::int = 1);
 		ALTER TABLE effects ADD settings bool[]
 			DEFAULT ARRAY[planned_with('enable_sort'), planned_with('enable_indexscan'), planned_with('jit')]`)
 	s.publish("works")
-	s.replica()
+	replica := s.replica(login, "PGOPTIONS=-c jit=on")
 	s.expectEffects("works")
-	s.expectRows(`SELECT settings::text FROM effects`, "{t,t,t}")
-	s.expectRows(`SELECT compiles_sorts::text FROM processed_events`, "false")
+	s.expectLines(replica, "division by zero", 0)
+	s.terminate(replica)
+	s.publish("own settings")
+	s.replica(login, "PGOPTIONS=-c jit=off -c enable_sort=off")
+	s.expectEffects("works", "own settings")
+	s.expectRows(`SELECT settings::text FROM effects ORDER BY n`, "{t,t,t}", "{f,t,f}")
 }
 
 // Under an old snapshot, as during pg_dump, the deleted rows stay, and an event must not read them all.

@@ -56,7 +56,11 @@ export class Claims {
     this.#access = access;
   }
 
-  /** Opens a handler's transaction with the claim, or throws OutOfTurnError. The work gets the id, as from `claim`. */
+  /**
+   * Opens a handler's transaction with the claim, or throws OutOfTurnError.
+   *
+   * The work gets the recorded id, or nothing for a duplicate.
+   */
   async transaction(
     event: Event,
     turn: Turn,

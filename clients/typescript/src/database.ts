@@ -76,7 +76,7 @@ export class Database {
    * A handler's transaction. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError.
    *
    * The opening query is sent with BEGIN, so it costs no round trip. The work gets its first row, if there is one.
-   * The caller quotes its values with `withValues`, so the server can log them.
+   * The caller quotes its values with `withValues`, and they can appear in the server's log.
    */
   async transaction<Row>(work: (client: pg.Client, row?: Row) => Promise<void>, opening = "SELECT"): Promise<void> {
     const client = await this.connect();

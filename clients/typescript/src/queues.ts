@@ -23,14 +23,13 @@ const TAKEN = `aggregate_id AS queue, place::text, attempts, ${SELECTED}`;
 // The lock ends with the statement, which only passes over the rows that other loops have.
 const isFree = (locks: string): string => `pg_try_advisory_xact_lock(${locks} # place)`;
 // The table is usually empty, so its statistics do not make the planner prefer the index that has the aggregate.
-const BY_KEY = "SET LOCAL enable_sort = off";
-// The claim shares that plan. If a row policy needs a sort, the sort's cost would have it compiled for each event.
-const BY_KEY_IN_CLAIM = [BY_KEY, "SET LOCAL jit = off"];
+// With enable_sort off, an unavoidable sort, as in a row policy, can cost enough to trigger JIT for each statement.
+const BY_KEY = "SET LOCAL enable_sort = off; SET LOCAL jit = off";
 // An index scan would fetch a page for each dead row, whereas the other scans read each page once.
 const BY_PAGE = "SET LOCAL enable_indexscan = off";
 
-// It runs in the handler's transaction, so it resets both settings, with NULL. Its WITH only locks processed_events
-// first, as a migration of the inbox's tables does, with which it could otherwise deadlock.
+// It runs in the handler's transaction, so it resets enable_sort and jit, with NULL. Its WITH only locks
+// processed_events first, as a migration of the inbox's tables does, with which it could otherwise deadlock.
 const HAS_NO_QUEUE = `WITH locked AS (SELECT FROM processed_events)
   SELECT set_config('enable_sort', NULL, true), set_config('jit', NULL, true) WHERE (SELECT place ${FIRST}) IS NULL`;
 // A second delivery writes too, so that its commit also waits for a synchronous standby.
@@ -107,7 +106,7 @@ export class Queues {
   /** An event that comes straight from JetStream has its turn unless its aggregate has a queue. */
   turnOf(event: Event): Turn {
     if (!this.#access.queues) return ANY_TIME;
-    return { text: HAS_NO_QUEUE, values: [...this.#service, queueOf(event)], settings: BY_KEY_IN_CLAIM };
+    return { text: HAS_NO_QUEUE, values: [...this.#service, queueOf(event)], settings: [BY_KEY] };
   }
 
   async store(event: Event): Promise<void> {

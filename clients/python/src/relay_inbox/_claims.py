@@ -58,7 +58,10 @@ class Claims:
 
     @asynccontextmanager
     async def transaction(self, event: Event, turn: Turn) -> AsyncIterator[tuple[Connection, str | None]]:
-        """Open a handler's transaction with the claim, or raise OutOfTurnError. The block gets the id, as from `claim`."""
+        """Open a handler's transaction with the claim, or raise OutOfTurnError.
+
+        The block gets the recorded id, or None for a duplicate.
+        """
         fingerprint = self._fingerprint_of(event)
         sql, values = self._statement(turn, event.id, fingerprint)
         async with self._db.transaction(sql, *values) as (tx, row):

@@ -73,7 +73,7 @@ class Database:
         """A handler's transaction. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError.
 
         The opening query is sent with BEGIN, so it costs no round trip. The block gets its first row, as from `row`.
-        Its values are quoted into the text, so the server can log them.
+        Its values are quoted into the text, and can appear in the server's log.
         """
         connection = await self.connect()
         begin = f"BEGIN; {self._limits(self._timeout)}; {_DURABLE}; {_GUARD}"

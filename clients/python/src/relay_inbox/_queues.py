@@ -28,14 +28,13 @@ _TAKEN = f"aggregate_id, place, attempts, {SELECTED}"
 # The lock ends with the statement, which only passes over the rows that other loops have.
 _IS_FREE = "pg_try_advisory_xact_lock(%s # place)"
 # The table is usually empty, so its statistics do not make the planner prefer the index that has the aggregate.
-_BY_KEY = "SET LOCAL enable_sort = off"
-# The claim shares that plan. If a row policy needs a sort, the sort's cost would have it compiled for each event.
-_BY_KEY_IN_CLAIM = (_BY_KEY, "SET LOCAL jit = off")
+# With enable_sort off, an unavoidable sort, as in a row policy, can cost enough to trigger JIT for each statement.
+_BY_KEY = "SET LOCAL enable_sort = off; SET LOCAL jit = off"
 # An index scan would fetch a page for each dead row, whereas the other scans read each page once.
 _BY_PAGE = "SET LOCAL enable_indexscan = off"
 
-# It runs in the handler's transaction, so it resets both settings, with NULL. Its WITH only locks processed_events
-# first, as a migration of the inbox's tables does, with which it could otherwise deadlock.
+# It runs in the handler's transaction, so it resets enable_sort and jit, with NULL. Its WITH only locks
+# processed_events first, as a migration of the inbox's tables does, with which it could otherwise deadlock.
 _HAS_NO_QUEUE = f"""WITH locked AS (SELECT FROM processed_events)
     SELECT set_config('enable_sort', NULL, true), set_config('jit', NULL, true) WHERE (SELECT place {_FIRST}) IS NULL"""
 # A second delivery writes too, so that its commit also waits for a synchronous standby.
@@ -102,7 +101,7 @@ class Queues:
         """An event that comes straight from JetStream has its turn unless its aggregate has a queue."""
         if not self._access.queues:
             return ANY_TIME
-        return Turn(_HAS_NO_QUEUE, (*self._service, _queue_of(event)), settings=_BY_KEY_IN_CLAIM)
+        return Turn(_HAS_NO_QUEUE, (*self._service, _queue_of(event)), settings=(_BY_KEY,))
 
     async def store(self, event: Event) -> None:
         queue = _queue_of(event)
