@@ -2,7 +2,7 @@
 
 import type { Database } from "./database.js";
 
-// In another encoding than UTF8, inbox_held could refuse the aggregate or the headers of an event.
+// Queues need UTF8. In another encoding, inbox_held could refuse the aggregate or the headers of an event.
 const READ = `SELECT
   (SELECT has_column_privilege(attrelid, attnum, 'SELECT') AND has_column_privilege(attrelid, attnum, 'INSERT')
     FROM pg_attribute WHERE attrelid = to_regclass('processed_events') AND attname = 'fingerprint'
@@ -15,7 +15,11 @@ const READ = `SELECT
   (SELECT has_table_privilege(attrelid, 'SELECT') FROM pg_attribute
     WHERE attrelid = to_regclass('inbox_consumers') AND attname = 'history') AS start`;
 
-/** A field is null if its table or column is missing, and false if the role lacks a privilege. */
+/**
+ * The optional features that the tables and the role's privileges allow.
+ *
+ * A field is null if its table or column is missing, and false if the role lacks a privilege.
+ */
 export class Access {
   fingerprints: boolean | null = null;
   renewals: boolean | null = null;

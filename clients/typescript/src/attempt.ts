@@ -13,7 +13,7 @@ type Outcome = { kind: "returned" } | { kind: "threw"; cause: unknown } | { kind
 /** The calls of serve that have warned of a rounded integer. */
 const warnedOfRounding = new WeakSet<Config>();
 
-/** It is used once. */
+/** One call of a handler for one event. It is used once. */
 export class Attempt {
   readonly #connection: Connection;
   readonly #message: Message;
@@ -25,7 +25,11 @@ export class Attempt {
     this.#config = config;
   }
 
-  /** Returns if the transaction may commit. Otherwise it throws an AttemptError or an outage. */
+  /**
+   * Calls a handler within its timeout, and returns only if its transaction may commit.
+   *
+   * Otherwise it throws an AttemptError or an outage.
+   */
   async run(handler: Handler): Promise<void> {
     const { timeout } = this.#config;
     const deadline = performance.now() + timeout;

@@ -12,7 +12,7 @@ import {
 import { type Config, defined } from "./config.js";
 import { describe } from "./errors.js";
 
-/** The loops share it. */
+/** A replica's connection to NATS. The loops share it. */
 export class Broker {
   readonly client: NatsConnection;
 
@@ -20,7 +20,11 @@ export class Broker {
     this.client = client;
   }
 
-  /** Waits for a server, and returns nothing if the service is stopped first. The client then reconnects by itself. */
+  /**
+   * Connects to NATS, and waits until a server answers.
+   *
+   * It returns nothing if the service is stopped first. The client then reconnects by itself.
+   */
   static async connect(config: Config): Promise<Broker | undefined> {
     const options = { name: config.name, ...optionsOf(config.natsUrl), ...defined(config.natsOptions ?? {}) };
     while (!config.signal.aborted) {
@@ -38,7 +42,7 @@ export class Broker {
     return undefined;
   }
 
-  /** Calls JetStream's API. */
+  /** Sends a request to JetStream's API, and returns its answer or throws its error. */
   async request<T>(api: string, body?: object): Promise<T> {
     const payload = body ? JSON.stringify(body) : "";
     const reply = await this.client.request(`$JS.API.${api}`, payload, { timeout: 5000 }).catch((cause: unknown) => {
@@ -51,13 +55,14 @@ export class Broker {
     return answer;
   }
 
+  /** Throws if NATS has closed the connection for good. */
   async checkOpen(): Promise<void> {
     if (this.client.isClosed()) {
       throw new Error("NATS has closed the connection", { cause: await this.client.closed() });
     }
   }
 
-  /** Sends the last ack, unless the server is away. */
+  /** Closes the connection to NATS. It first sends the last ack, unless the server is away. */
   async close(): Promise<void> {
     await Promise.race([this.client.flush().catch(() => {}), sleep(2000, undefined, { ref: false })]);
     await this.client.close();
@@ -68,8 +73,12 @@ export class Broker {
   }
 }
 
-/** The client ignores the scheme and the login of a URL, so they become options. */
-function optionsOf(urls: string): NodeConnectionOptions {
+/**
+ * Turns a list of NATS URLs into the client's options, or throws a TypeError if one is malformed.
+ *
+ * The client itself ignores the scheme and the login of a URL.
+ */
+export function optionsOf(urls: string): NodeConnectionOptions {
   const servers: string[] = [];
   // By default the client needs six minutes to notice a silent server, and stops reconnecting after ten attempts.
   const options: NodeConnectionOptions = { servers, pingInterval: 3000, timeout: 2000, maxReconnectAttempts: -1 };
@@ -91,14 +100,18 @@ function optionsOf(urls: string): NodeConnectionOptions {
   return options;
 }
 
-/** The client forgets each server that was down at its first connection, which may later be the only one. */
+/**
+ * Puts the configured servers back on the client's list for reconnections.
+ *
+ * The client forgets each server that was down at its first connection, which may later be the only one.
+ */
 function restoreServers(nc: NatsConnection, servers: string[]): void {
   const known = nc.getServers().map((server) => server.src);
   const forgotten = servers.filter((server) => !known.includes(server));
   if (forgotten.length > 0) nc.setServers([...known, ...forgotten]);
 }
 
-/** A refused ack or fetch shows nowhere else. */
+/** Logs the connection's errors and losses until it is closed. A refused ack or fetch shows nowhere else. */
 async function logErrors(nc: NatsConnection, config: Config): Promise<void> {
   for await (const status of nc.status()) {
     if (status.type === "error") config.log.warn(`NATS: ${describe(status.error)}`);

@@ -12,11 +12,15 @@ import { prepareTables } from "./tables.js";
 
 const EVERY = 5000;
 
-// It tells `relay verify` that a service without acks has pruned no ids.
+// This row tells `relay verify` that a service without acks has pruned no ids.
 const REGISTER = `INSERT INTO inbox_horizons (consumer) SELECT $1
   WHERE NOT EXISTS (SELECT FROM processed_events WHERE consumer = $1) ON CONFLICT DO NOTHING`;
 
-/** The loops share it, and read its findings in access and start. */
+/**
+ * Checks the role's privileges, the service's start and its JetStream consumer, and runs requested retries.
+ *
+ * The loops share it, and read its findings in access and start.
+ */
 export class Checks {
   readonly access = new Access();
   readonly start: Start;
@@ -57,8 +61,10 @@ export class Checks {
   }
 
   /**
-   * One loop runs the checks and the requested retries. The others wait, so that no new event overtakes those.
-   * They also share its error. If each tried in turn, each would wait out its own silent connection.
+   * Runs the checks and then the requested retries of dead letters, or waits for the loop that is running them.
+   *
+   * The other loops wait so that no new event overtakes a retry. They also share the running loop's error. If each
+   * tried in turn, each would wait out its own silent connection.
    */
   async runWithRetries(db: Database, inbox: Inbox): Promise<void> {
     await db.connect(); // a loop that gets no connection must not fail the others
@@ -75,6 +81,7 @@ export class Checks {
     this.#due = performance.now() + EVERY;
   }
 
+  /** Reads the role's privileges and the service's start, ensures the JetStream consumer, and records its filter. */
   async #inspect(db: Database): Promise<void> {
     await this.access.read(db);
     await this.start.read(db, this.access);

@@ -23,7 +23,8 @@ const RENEW = `UPDATE processed_events SET processed_at = now() ${KEY}`;
 // too. It does if it has written WAL. The message needs no grant, and is rolled back so that no slot delivers it.
 const WRITE_WAL = `DO $$BEGIN PERFORM pg_logical_emit_message(true, '', ''); RAISE insufficient_privilege;
   EXCEPTION WHEN insufficient_privilege THEN END$$`;
-// Other replicas wait for this lock, where a hang-up ends their sessions, and not in their own commits.
+// Other replicas with the same duplicate wait for this lock, and not for the standby in commits of their own.
+// A hang-up ends a session that waits for a lock, but not one that waits in its commit.
 const LOCK_IF_STANDBY = `SELECT pg_advisory_xact_lock(hashtextextended($1, 0))
   WHERE current_setting('synchronous_standby_names') <> ''
   AND EXISTS (SELECT FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))`;
@@ -38,13 +39,13 @@ type Claimed = { inserted: 1 | null };
 export interface Turn {
   text: string;
   values: unknown[];
-  /** The statements that must precede it. */
+  /** The statements that must precede the SELECT. */
   settings?: string[];
 }
 
 export const ANY_TIME: Turn = { text: "SELECT", values: [] };
 
-/** One loop owns it. */
+/** Records the ids of events in processed_events, and so recognises duplicates. One loop owns it. */
 export class Claims {
   readonly #name: string;
   readonly #db: Database;
@@ -75,14 +76,22 @@ export class Claims {
     }, opening);
   }
 
-  /** Returns the recorded id, or nothing for a duplicate. It is not the event's own if another source has used that. */
+  /**
+   * Records an event's id in the open transaction, and returns the recorded id, or nothing for a duplicate.
+   *
+   * The recorded id is a substitute if another source has used the event's own id.
+   */
   async claim(event: Event): Promise<string | undefined> {
     const fingerprint = this.#fingerprintOf(event);
     const isNew = await this.#insert(event.id, fingerprint);
     return isNew ? event.id : this.#resolveConflict(event, fingerprint);
   }
 
-  /** The event's id is already recorded, for this event or for one of another source. */
+  /**
+   * Decides whether an event whose id is already recorded is a duplicate, or a new event of another source.
+   *
+   * It returns nothing for a duplicate, and otherwise the substitute id that it has claimed.
+   */
   async #resolveConflict(event: Event, fingerprint?: Buffer): Promise<string | undefined> {
     await this.#renew(event, event.id);
     if (fingerprint && collide(fingerprint, await this.#storedFingerprint(event))) {
@@ -95,6 +104,7 @@ export class Claims {
     return undefined;
   }
 
+  /** Claims an id, and tells whether it was new. */
   async #insert(id: string, fingerprint?: Buffer): Promise<boolean> {
     const row = await this.#db.row<Claimed>(this.#statement(ANY_TIME, id, fingerprint));
     return Boolean(row?.inserted);
@@ -106,7 +116,11 @@ export class Claims {
     return head + withValues(PLAIN_CLAIM, [this.#name, id]);
   }
 
-  /** The id must outlive a repair's copy, too. */
+  /**
+   * Moves a recorded id's processed_at to now if the event is a repair's copy.
+   *
+   * A prune must keep the id for as long as the stream keeps that copy.
+   */
   async #renew(event: Event, id: string): Promise<void> {
     if (isRepaired(event) && this.#access.renewals) await this.#db.query(RENEW, this.#name, id);
   }

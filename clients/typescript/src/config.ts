@@ -5,41 +5,48 @@ import type { NodeConnectionOptions } from "@nats-io/transport-node";
 import type { Handler } from "./message.js";
 import { isPattern, overlap } from "./subjects.js";
 
-/** What serve runs. Durations are in milliseconds. */
+/** The options of serve, which describe one service. Durations are in milliseconds. */
 export interface Service {
-  /** Of the JetStream consumer, and of the service's records. Under a new name, events take effect again. */
+  /**
+   * The name of the service's JetStream consumer, and of its records in the inbox's tables.
+   *
+   * Under a new name, events take effect again.
+   */
   name: string;
   /**
-   * Of the database that has the effects, with one host or several. Several URLs have spaces between them.
-   * It can be a function, which is called for each login.
+   * The URL of the PostgreSQL database in which the handlers write, with one host or several.
+   *
+   * Several URLs have spaces between them. It can be a function, which is called for each login.
    */
   databaseUrl: string | (() => string | Promise<string>);
-  /** One server, or several with commas. */
+  /** The URL of a NATS server, or several URLs with commas between them. */
   natsUrl: string;
-  /** By subject, with wildcards if need be. The subjects must not overlap. */
+  /** The handler for each subject. Subjects can have wildcards, and must not overlap. */
   handlers: Record<string, Handler>;
-  /** The stream that has the events; by default OUTBOX. */
+  /** The name of the JetStream stream that has the events; by default OUTBOX. */
   stream?: string;
-  /** The attempt from which a failure makes a dead letter; by default 600. It may be Infinity. */
+  /** The number of attempts after which a failing event becomes a dead letter; by default 600. It may be Infinity. */
   attempts?: number;
-  /** The time after which a handler has failed; by default 30 000. */
+  /** The milliseconds that a handler may take before its attempt fails; by default 30 000. */
   timeout?: number;
   /**
-   * How many aggregates are handled at a time, each on its own connection; by default 1. Above 1 the service needs the
-   * watcher, because acked events wait in inbox_held, and order holds only within an aggregate.
+   * The number of aggregates that are handled at a time, each on its own connection; by default 1.
+   *
+   * Above 1 the service needs the watcher, because acked events wait in inbox_held, and order holds only within an
+   * aggregate.
    */
   concurrency?: number;
-  /** A fixed time. Earlier events have no effect. */
+  /** The time at which the service begins: events that were committed earlier have no effect. Give a fixed time. */
   startTime?: Date;
-  /** The age at which the ids of handled events are deleted; by default never. */
+  /** The age in milliseconds at which the ids of handled events are deleted; by default never. */
   pruneOlderThan?: number;
   /** Further options of the NATS client, such as user, pass and tls. */
   natsOptions?: NodeConnectionOptions;
-  /** It is called once, when both servers have first answered, and is awaited. Its error ends serve. */
+  /** A function that is called once, when both servers have first answered. It is awaited, and its error ends serve. */
   onReady?: () => unknown;
-  /** Once it is aborted, serve finishes the events in flight and returns. */
+  /** The signal that stops the service. Once it is aborted, serve finishes the events in flight and returns. */
   signal?: AbortSignal;
-  /** By default the console. */
+  /** The logger that gets the service's messages; by default the console. */
   log?: Record<"info" | "warn" | "error", (text: string) => unknown>;
 }
 
@@ -56,7 +63,11 @@ const isText = (value: unknown): boolean => typeof value === "string" && value.t
 const isWithin = (value: unknown, least: number, most: number): boolean =>
   typeof value === "number" && value >= least && value <= most;
 
-/** Adds the defaults. It checks the types, too, because JavaScript and process.env get past the compiler. */
+/**
+ * Checks the options of serve, and returns them with their defaults.
+ *
+ * It checks the types, too, because JavaScript and process.env get past the compiler.
+ */
 export function configOf(service: Service): Config {
   const { signal } = new AbortController();
   const c = {
@@ -102,7 +113,7 @@ export function configOf(service: Service): Config {
   return c;
 }
 
-/** Leaves out the undefined properties, so that they override no default. */
+/** Returns a copy of the options without the undefined properties, so that those override no default. */
 export function defined<T extends object>(options: T): T {
   return Object.fromEntries(Object.entries(options ?? {}).filter(([, value]) => value !== undefined)) as T;
 }

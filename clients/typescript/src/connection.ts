@@ -8,7 +8,11 @@ import type { Transaction } from "./message.js";
 import { Savepoints } from "./savepoints.js";
 import { tolerateUnhandled } from "./unhandled.js";
 
-/** It serves one call of a handler. */
+/**
+ * The connection that a handler gets as tx, which refuses statements outside the handler's transaction.
+ *
+ * It serves one call of a handler.
+ */
 export class Connection {
   outage: unknown;
   abortedBy: Error | undefined; // the error that has failed or ended the transaction, and that later ones can hide
@@ -17,9 +21,9 @@ export class Connection {
   readonly #eventId: string;
   readonly #log: Config["log"];
   readonly #savepoints = new Savepoints();
-  #end: "returned" | "failed" | undefined; // of the handler
+  #end: "returned" | "failed" | undefined; // how the handler has ended
   #queue: Promise<unknown> = Promise.resolve();
-  #unfinished = 0; // statements
+  #unfinished = 0; // the number of statements that are queued or running
 
   constructor(client: pg.Client, eventId: string, log: Config["log"]) {
     this.#client = client;
@@ -31,7 +35,7 @@ export class Connection {
     return this.#unfinished > 0;
   }
 
-  /** Refuses all further statements. */
+  /** Notes how the handler has ended, and refuses all further statements. */
   end(handler: "returned" | "failed"): void {
     this.#end = handler;
   }
@@ -48,6 +52,7 @@ export class Connection {
     return this.#savepoints.fault;
   }
 
+  /** Queues a handler's statement behind its earlier ones, and returns its result. */
   query(...args: Parameters<Transaction["query"]>): Promise<pg.QueryResult> {
     if (args.some((arg) => typeof arg === "function" || "submit" in Object(arg))) {
       throw new TypeError("tx.query returns a promise, and takes no callback, cursor or stream");
@@ -68,7 +73,7 @@ export class Connection {
   async #send(statement: string | pg.QueryConfig, values?: unknown[]): Promise<pg.QueryResult> {
     if (this.#end || this.#client.getTransactionStatus() === "I") {
       const text = `this tx belongs to event ${JSON.stringify(this.#eventId)} and has ended, so the statement is refused`;
-      if (this.#end === "returned") this.#log.error(text); // nobody may await it
+      if (this.#end === "returned") this.#log.error(text); // it is possible that nobody awaits the statement
       throw new Error(text);
     }
     const noted = typeof statement === "string" ? { text: statement } : statement;
@@ -87,14 +92,22 @@ export class Connection {
     }
   }
 
-  /** In a failed transaction, PostgreSQL refuses each statement without saying what has failed. */
+  /**
+   * Remembers the error that has failed the transaction, or makes that error the cause of a later one.
+   *
+   * In a failed transaction, PostgreSQL refuses each statement without saying what has failed.
+   */
   #noteAbort(err: Error): void {
     if (this.abortedBy) err.cause ??= this.abortedBy;
     else this.abortedBy = err;
   }
 }
 
-/** The queue of statements keeps the handler out of the stack of pg's error. */
+/**
+ * Gives an error the stack of the code that has sent its statement.
+ *
+ * The queue of statements keeps the handler out of the stack of pg's error.
+ */
 function withFramesOf(caller: Error, err: unknown): unknown {
   if (err instanceof Error) err.stack = caller.stack?.replace(/.*/, () => String(err));
   return err;

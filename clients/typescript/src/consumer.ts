@@ -23,7 +23,7 @@ const PENDING_FILTER = "relay.filter_pending"; // in the metadata, as in Go
 const WARN_EVERY = 300_000;
 const MANUAL = "https://github.com/relay/relay/blob/main/docs/";
 
-/** The loops share it. */
+/** Creates, checks and reads the service's JetStream consumer. The loops share it. */
 export class Consumer {
   readonly #config: Config;
   readonly #broker: Broker;
@@ -39,7 +39,11 @@ export class Consumer {
     this.#title = `the JetStream consumer ${JSON.stringify(config.name)}`;
   }
 
-  /** Creates the consumer if it is missing, and judges it. One that exists keeps its settings. */
+  /**
+   * Creates the JetStream consumer if it is missing, checks its settings, and returns its info.
+   *
+   * A consumer that exists keeps its settings.
+   */
   async ensure(start: string | undefined): Promise<ConsumerInfo> {
     let info = await this.info().catch((err: unknown) => {
       if (hasCode(err, ConsumerNotFound)) return this.#create(start);
@@ -80,6 +84,7 @@ export class Consumer {
     return info;
   }
 
+  /** Gives the consumer the filter that its creation has left in its metadata, and returns its new info. */
   async #completeFilter(settings: ConsumerConfig): Promise<ConsumerInfo> {
     const metadata = { ...settings.metadata };
     delete metadata[PENDING_FILTER];
@@ -92,6 +97,7 @@ export class Consumer {
     return this.#broker.request(`CONSUMER.CREATE.${this.#path}`, request);
   }
 
+  /** Logs the warnings if they have changed, and otherwise every five minutes. */
   #warn(warnings: string[]): void {
     if (warnings.join() === this.#warned && performance.now() < this.#nextWarning) return;
     this.#warned = warnings.join();
@@ -126,12 +132,17 @@ function settingsFor(config: Config, start: string | undefined): Partial<Consume
   return { ...settings, filter_subjects: subjects };
 }
 
+/** Returns the subjects that a consumer's metadata has for a filter that is not set yet. */
 function pendingFilterOf(settings: ConsumerConfig): string[] {
   if (settings.filter_subjects || settings.filter_subject) return [];
   return settings.metadata?.[PENDING_FILTER]?.split(" ") ?? [];
 }
 
-/** NATS accepts a filter that can match nothing, such as a topic without its prefix. */
+/**
+ * Throws a SetupError if the stream cannot have a handler's subject.
+ *
+ * NATS accepts a filter that can match nothing, such as a topic without its prefix.
+ */
 function checkSubjects(stream: StreamConfig, config: Config): void {
   if (stream.mirror || stream.sources || stream.subject_transform) return; // its messages can have any subject
   for (const subject of Object.keys(config.handlers)) {
@@ -143,6 +154,7 @@ function checkSubjects(stream: StreamConfig, config: Config): void {
   }
 }
 
+/** Says why the service cannot use a consumer with these settings, or returns nothing if it can. */
 function faultOf(settings: ConsumerConfig, config: Config): string | undefined {
   const { max_deliver = 0, max_expires = Infinity } = settings;
   if (settings.deliver_subject || !settings.durable_name) return "is no durable pull consumer";

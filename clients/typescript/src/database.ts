@@ -6,9 +6,9 @@ import { AttemptError, describe } from "./errors.js";
 import { hangUp, type Login } from "./login.js";
 import { within } from "./tasks.js";
 
-/** pg can tell a silent server from a slow statement only by time. */
+/** The time that the package's own statements may take. pg can tell a silent server from a slow one only by time. */
 const DEADLINE = 12_000;
-/** By which PostgreSQL's timeouts exceed those of the client. */
+/** The time by which PostgreSQL's timeouts exceed those of the client. */
 const GRACE = 5000;
 const IDLE = 5000;
 
@@ -19,15 +19,19 @@ const DURABLE = `SELECT set_config('synchronous_commit', 'local', true)
 // Closing it fails in any other transaction, and in a failed one.
 const GUARD = `DECLARE inbox_guard CURSOR WITH HOLD
   FOR SELECT current_setting('a handler must not commit its transaction')`;
-// At the role's own level, the loops could fail each other's statements.
+// If the role's default isolation level were stricter, the loops could fail each other's statements.
 const READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 /** The SQLSTATEs of an invalid value and of an unknown name. */
 const REFUSED_SETTING = ["22023", "42704"];
 
-/** It is not the event's turn. No handler has run, so the transaction is rolled back and its connection kept. */
+/**
+ * The error of a claim whose event must wait, behind its aggregate's queue or for a row that another loop has.
+ *
+ * No handler has run, so the transaction is rolled back and its connection kept.
+ */
 export class OutOfTurnError extends Error {}
 
-/** Connects when it is needed. One loop owns it. */
+/** A loop's connection to PostgreSQL, which is opened when it is needed. One loop owns it. */
 export class Database {
   readonly #login: Login;
   readonly #timeout: number;
@@ -66,17 +70,19 @@ export class Database {
     this.#client = undefined;
   }
 
-  /** Closes for good, because a stop can abandon a start that is still logging in. */
+  /** Closes the connection, and refuses any later one. A stop can abandon a start that is still logging in. */
   end(): void {
     this.#hasEnded = true;
     this.close();
   }
 
   /**
-   * A handler's transaction. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError.
+   * Runs the work in a transaction for a handler, and commits it.
    *
-   * The opening query is sent with BEGIN, so it costs no round trip. The work gets its first row, if there is one.
-   * The caller quotes its values with `withValues`, and they can appear in the server's log.
+   * A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError.
+   *
+   * The opening query is sent with BEGIN, so it costs no round trip. The work gets its first row, if there is one. The
+   * caller quotes its values with `withValues`, and they can appear in the server's log.
    */
   async transaction<Row>(work: (client: pg.Client, row?: Row) => Promise<void>, opening = "SELECT"): Promise<void> {
     const client = await this.connect();
@@ -94,7 +100,7 @@ export class Database {
     }
   }
 
-  /** A transaction without a handler, which also commits to disk. */
+  /** Runs the work in a transaction for the package's own statements, whose commit waits for the disk. */
   async bookkeeping<T>(work: () => Promise<T>, { commit = true } = {}): Promise<T> {
     const client = await this.connect();
     try {
@@ -122,7 +128,7 @@ export class Database {
     return result;
   }
 
-  /** Returns the first row, if there is one. */
+  /** Runs a statement, and returns its first row if there is one. */
   async row<Row extends pg.QueryResultRow>(text: string, ...values: unknown[]): Promise<Row | undefined> {
     const { rows } = await this.query<Row>(text, ...values);
     return rows[0];
@@ -142,25 +148,33 @@ export class Database {
     }
   }
 
-  /** A slow deferred trigger runs on after a hang-up, and the next attempt then finds a duplicate. */
+  /**
+   * Returns the SQL that commits a transaction, even if the client hangs up meanwhile.
+   *
+   * A slow deferred trigger thus runs to its end, and the next attempt finds a duplicate.
+   */
   #commit(): string {
     return `${this.#lockCommits}; ${this.#watchClient(0)} COMMIT`;
   }
 
-  /** The timeouts release the locks of a frozen replica. */
+  /** Returns the SQL that sets a transaction's timeouts on the server. They release the locks of a frozen replica. */
   #limits(milliseconds: number): string {
     const limit = Math.ceil(milliseconds + GRACE);
     return `${this.#watchClient(1000)}
       SET LOCAL idle_in_transaction_session_timeout = ${limit}; SET LOCAL statement_timeout = ${limit}`;
   }
 
-  /** Without this, a session that waits for a lock does not notice a hang-up. */
+  /**
+   * Returns the SQL that sets how often PostgreSQL checks for a lost client, or "" if it cannot.
+   *
+   * Without that check, a session that waits for a lock does not notice a hang-up.
+   */
   #watchClient(milliseconds: number): string {
     return this.#canWatchClient ? `SET LOCAL client_connection_check_interval = ${milliseconds};` : "";
   }
 }
 
-/** Tests the connection, because an error's SQLSTATE does not always show that it is broken. */
+/** Tells whether the connection still answers. An error's SQLSTATE does not always show that it is broken. */
 export async function isAlive(client: pg.Client): Promise<boolean> {
   try {
     await send(client, ""); // a failed transaction accepts it, too
@@ -170,7 +184,11 @@ export async function isAlive(client: pg.Client): Promise<boolean> {
   }
 }
 
-/** PostgreSQL refuses the setting on Windows, and before version 14. */
+/**
+ * Tells whether PostgreSQL accepts client_connection_check_interval.
+ *
+ * It refuses the setting on Windows, and before version 14.
+ */
 async function canWatchClient(client: pg.Client): Promise<boolean> {
   try {
     await send(client, "SELECT set_config('client_connection_check_interval', '1000', true)");
@@ -182,7 +200,7 @@ async function canWatchClient(client: pg.Client): Promise<boolean> {
 }
 
 /**
- * Returns the result of the last statement, or hangs up at the deadline.
+ * Sends SQL and returns the result of its last statement, or hangs up and throws at the deadline.
  *
  * It never cancels: that would end a commit's wait for the synchronous standby, and report a success.
  */

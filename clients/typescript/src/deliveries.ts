@@ -32,7 +32,12 @@ export class Delivery {
     this.#msg = msg;
   }
 
-  /** Another replica could only wait for the claim of a slow handler, and each delivery would use up an attempt. */
+  /**
+   * Awaits an attempt, and meanwhile tells JetStream every few seconds that the message is in progress.
+   *
+   * Otherwise JetStream would redeliver the event of a slow handler. Another replica could only wait for its claim, and
+   * each delivery would use up an attempt.
+   */
   keepDuring(attempt: Promise<boolean>): Promise<boolean> {
     const progress = setInterval(() => this.#reportProgress(), PROGRESS_EVERY);
     return attempt.finally(() => clearInterval(progress));
@@ -55,7 +60,7 @@ export class Delivery {
   }
 }
 
-/** One loop owns it, until the next outage. */
+/** Fetches one message at a time from the JetStream consumer. One loop owns it, until the next outage. */
 export class Deliveries {
   readonly #subject: string;
   readonly #broker: Broker;
@@ -74,7 +79,7 @@ export class Deliveries {
     });
   }
 
-  /** Waits about a second for a message. */
+  /** Fetches the next message, or returns nothing if none comes within about a second. */
   async fetch(): Promise<Delivery | undefined> {
     if (this.#answers.length === 0) await this.#pull(); // otherwise an earlier request has been answered late
     const answer = this.#answers.shift();
@@ -108,7 +113,11 @@ function eventOf(msg: Msg, stream: string, sequence: string): Event {
   return { id, stream, sequence, subject: msg.subject, headers, payload: msg.data };
 }
 
-/** The client refuses all headers if one is malformed. The message then has no id, and becomes a dead letter. */
+/**
+ * Returns a message's headers, or none if one of them is malformed.
+ *
+ * The client refuses them all in that case. The message then has no id, and becomes a dead letter.
+ */
 function headersOf(msg: Msg): Event["headers"] {
   try {
     return Object.fromEntries(msg.headers ?? []);

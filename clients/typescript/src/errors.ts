@@ -2,17 +2,25 @@
 
 import { inspect } from "node:util";
 
-/** A handler throws this if another attempt would not help. The event becomes a dead letter at once. */
+/**
+ * The error that a handler throws to make its event a dead letter at once.
+ *
+ * It is for a failure that another attempt would not mend.
+ */
 export class PermanentError extends Error {
   override name = "PermanentError";
 }
 
-/** The tables or the JetStream consumer could lose or double an effect, so serve does not use them. */
+/** The error with which serve refuses tables or a JetStream consumer that could lose or double an effect. */
 export class SetupError extends Error {
   override name = "SetupError";
 }
 
-/** The event or its handler is to blame, and not a server. Its cause is what the handler has thrown, if anything. */
+/**
+ * The failure of an attempt for which the event or its handler is to blame, and not a server.
+ *
+ * Its cause is what the handler has thrown, if anything.
+ */
 export class AttemptError extends Error {
   get permanent(): boolean {
     return chainOf(this).some((err) => err instanceof PermanentError);

@@ -33,7 +33,7 @@ export function committedAt(event: Event): bigint | undefined {
   return parseTime(headerOf(event, "Relay-Committed-At"));
 }
 
-/** Returns what the log says of the event. */
+/** Returns the event's id and aggregate, as the log shows them. */
 export function labelOf(event: Event): string {
   return `event_id=${JSON.stringify(event.id)} aggregate_id=${JSON.stringify(aggregateOf(event))}`;
 }
@@ -48,12 +48,12 @@ export function fromRow({ id, stream, sequence, subject, headers, payload }: Eve
   return { id, stream, sequence, subject, headers: JSON.parse(headers) ?? {}, payload };
 }
 
-/** Replaces the character that PostgreSQL refuses. */
+/** Returns the text with U+FFFD in place of each character that PostgreSQL refuses. */
 export function storable(text: string): string {
   return text.replaceAll("\0", "\ufffd");
 }
 
-/** Reads RFC 3339. */
+/** Parses a time in RFC 3339 into microseconds since 1970, or returns nothing if it is malformed. */
 export function parseTime(text = ""): bigint | undefined {
   const match = TIME.exec(text);
   if (!match) return undefined;

@@ -11,7 +11,11 @@ const SIZE = 24;
 const POSITION = /^([^ @]+)@([^ ]+) [0-9a-f]{1,8}\/[0-9a-f]{1,8} \d+$/i;
 const UUID = /^(?=.{36}$)[0-9a-f]*(-[0-9a-f]*){4}$/i;
 
-/** A UUID needs none, and only a relay tells the source of a message. */
+/**
+ * Returns the bytes that identify an event's source, content and commit, or nothing if it gets no fingerprint.
+ *
+ * An id that is a UUID needs none, and only a relay tells the source of a message.
+ */
 export function fingerprintOf(event: Event): Buffer | undefined {
   if (!headerOf(event, "Relay-Position") || UUID.test(event.id)) return undefined;
   const committed = isRepaired(event) ? undefined : committedAt(event); // a repair may only estimate it
@@ -22,7 +26,11 @@ export function fingerprintOf(event: Event): Buffer | undefined {
   return fingerprint;
 }
 
-/** A source's own ids are unique. The same event can come from another slot, with the same content and commit. */
+/**
+ * Tells whether two fingerprints under one id belong to different events.
+ *
+ * A source's own ids are unique. The same event can come from another slot, with the same content and commit.
+ */
 export function collide(own: Buffer, stored: Buffer): boolean {
   if (stored.length !== SIZE) return false;
   const differs = (offset: number): boolean => own.readBigInt64BE(offset) !== stored.readBigInt64BE(offset);
@@ -36,13 +44,21 @@ export function qualifiedId(event: Event): string {
   return `${event.id} from ${sourceOf(event)}`;
 }
 
-/** All malformed positions count as one source. */
+/**
+ * Returns the source of an event as SLOT@SYSTEM, from its header Relay-Position.
+ *
+ * All malformed positions count as one source.
+ */
 function sourceOf(event: Event): string {
   const [, slot = "", system = ""] = POSITION.exec(storable(headerOf(event, "Relay-Position"))) ?? [];
   return `${slot.replace(/_repair$/, "")}@${system}`;
 }
 
-/** FNV-1a with 64 bits, over each part and a NUL. V8 turns an indexed loop with asUintN into machine arithmetic. */
+/**
+ * Returns the 64-bit FNV-1a hash of the parts, each followed by a NUL.
+ *
+ * V8 turns an indexed loop with asUintN into machine arithmetic.
+ */
 function hash(...parts: Uint8Array[]): bigint {
   const bytes = Buffer.concat(parts.flatMap((part) => [part, Uint8Array.of(0)]));
   let value = 0xcbf29ce484222325n;

@@ -32,12 +32,12 @@ const FORGET_AFTER = 3_600_000;
 type Position = { sequence: number; at: string };
 type Lacking = Record<string, { since: string; confirmed: string }>;
 type Entry = { subjects: string[] | null; first?: Position; last?: Position; after_gap?: boolean; lacking?: Lacking };
-type Stored = { created?: string; filters?: Entry[] };
+export type Stored = { created?: string; filters?: Entry[] };
 
-/** One task owns it. */
+/** Records in inbox_consumers which subjects the JetStream consumer's filter has had over time. One task owns it. */
 export class History {
   readonly #config: Config;
-  /** At this replica's previous check. */
+  /** The filter at this replica's previous check. */
   #formerFilter: string[] | undefined;
   #warned = false;
 
@@ -45,7 +45,11 @@ export class History {
     this.#config = config;
   }
 
-  /** Adds the consumer's info to its history. It writes nothing if nothing has changed, or if the role may not. */
+  /**
+   * Adds the consumer's present filter and position to its history in inbox_consumers.
+   *
+   * It writes nothing if nothing has changed, or if the role may not.
+   */
   async record(db: Database, info: ConsumerInfo): Promise<void> {
     const mayRecord = (await db.query(MAY_RECORD)).rows.length > 0;
     if (!mayRecord) {
@@ -65,7 +69,7 @@ export class History {
     }
   }
 
-  /** Returns false if another replica has changed the row meanwhile. */
+  /** Loads, updates and saves the history, and returns false if another replica has changed the row meanwhile. */
   async #save(db: Database, info: ConsumerInfo): Promise<boolean> {
     const { stream, name, handlers } = this.#config;
     const [{ text }] = (await db.query(LOAD, stream, name)).rows;
@@ -84,7 +88,7 @@ export class History {
 }
 
 /** Returns the history with its last entry extended, or with a new one if the filter or what it lacks has changed. */
-function updated(stored: Stored, info: ConsumerInfo, handled: string[], formerFilter?: string[]): Stored {
+export function updated(stored: Stored, info: ConsumerInfo, handled: string[], formerFilter?: string[]): Stored {
   if (isOutdated(info, stored)) return stored;
   const history = historyOf(info, stored);
   const present = filterOf(info);
@@ -123,7 +127,7 @@ function isOutdated(info: ConsumerInfo, stored: Stored): boolean {
   return !hasSameCreation(info, stored) || !areSame(subjectsOf(latest), filterOf(info));
 }
 
-/** Returns the stored history if it is about this consumer. A recreated one has none. */
+/** Returns the stored history if it is about this consumer, and an empty one if the consumer was recreated. */
 function historyOf(info: ConsumerInfo, stored: Stored): Stored {
   if (hasSameCreation(info, stored)) return stored;
   // A move of the stream gives a consumer a new time of creation, but keeps its position.
@@ -132,12 +136,20 @@ function historyOf(info: ConsumerInfo, stored: Stored): Stored {
   return { ...(hasMoved ? stored : {}), created: info.created };
 }
 
-/** An older NATS server reports a slightly later time after its first restart. */
+/**
+ * Tells whether the consumer and the stored history have the same time of creation, within a second.
+ *
+ * An older NATS server reports a slightly later time after its first restart.
+ */
 function hasSameCreation(info: ConsumerInfo, stored: Stored): boolean {
   return stored.created !== undefined && Math.abs(Date.parse(stored.created) - Date.parse(info.created)) <= 1000;
 }
 
-/** Returns the subjects that the filter skips. An old replica keeps those of a new one, whose handlers it lacks. */
+/**
+ * Returns the service's subjects that the filter skips, each with the times of its first and latest report.
+ *
+ * During a rollout, an old replica keeps the subjects that a new one has reported, although it lacks their handlers.
+ */
 function lackingOf(lacked: Lacking, present: string[], handled: string[], now: string): Lacking {
   const lacking: Lacking = {};
   for (const subject of uncovered([...Object.keys(lacked), ...handled], present)) {
@@ -152,7 +164,11 @@ function lackingOf(lacked: Lacking, present: string[], handled: string[], now: s
   return lacking;
 }
 
-/** Adds a subject to an entry that has lacked it, unless that was for an earlier handler, which is forgotten. */
+/**
+ * Returns the entry with the subject added if the entry has lacked it since the given time, or else unchanged.
+ *
+ * Another time means that the subject was lacking for an earlier handler, which is forgotten.
+ */
 function backdated(entry: Entry, subject: string, since: string): Entry {
   if (entry.lacking?.[subject]?.since !== since) return entry;
   return { ...entry, subjects: [...subjectsOf(entry), subject].sort() };

@@ -24,7 +24,7 @@ const collision = (id: string): string =>
   `another source has issued the id "${id}" for a different event: give each source a name of its own, ` +
   "or ids that are UUIDs; a retry handles this one as an event of its own";
 
-/** One loop owns it. */
+/** Runs the handlers of events and of retried dead letters, and decides what becomes of a failure. One loop owns it. */
 export class Inbox {
   readonly #config: Config;
   readonly #db: Database;
@@ -41,7 +41,11 @@ export class Inbox {
     this.#dead = new DeadLetters(config, db);
   }
 
-  /** Returns true once the event's effect or its dead letter has committed, and false if it is to be tried again. */
+  /**
+   * Makes one attempt at an event, and tells whether its effect or its dead letter has committed.
+   *
+   * If neither has, the event is to be tried again.
+   */
   async settle(event: Event, attempt: number, turn: Turn): Promise<boolean> {
     try {
       await this.#claims.transaction(event, turn, (client, claimedId) => this.#attempt(client, event, claimedId));
@@ -56,7 +60,7 @@ export class Inbox {
     return true;
   }
 
-  /** Records an event that precedes the service's start. */
+  /** Records an event that precedes the service's start as processed, without calling its handler. */
   async skip(event: Event, exclusion: Exclusion): Promise<void> {
     const isDiscarded = exclusion === "repaired history" && this.#access.discards;
     await this.#db.bookkeeping(async () => {
@@ -65,7 +69,7 @@ export class Inbox {
     });
   }
 
-  /** Serves the oldest request for a retry. It returns false if there is none. */
+  /** Retries the oldest dead letter for which that is requested, or returns false if there is none. */
   async retryDeadLetter(): Promise<boolean> {
     const id = await this.#dead.findRequest();
     if (id === undefined) return false;
@@ -101,6 +105,7 @@ export class Inbox {
     await this.#apply(client, event);
   }
 
+  /** Calls the handler of the event's subject, and logs a warning if it is slow. */
   async #apply(client: pg.Client, event: Event): Promise<void> {
     const { handlers, log } = this.#config;
     const subject = Object.keys(handlers).find((pattern) => covers(pattern, event.subject));
@@ -113,6 +118,7 @@ export class Inbox {
     }
   }
 
+  /** Stores a failed event as a dead letter, unless its id has been recorded meanwhile. */
   async #setAside(event: Event, attempt: number, failure: AttemptError): Promise<void> {
     const id = await this.#db.bookkeeping(async () => {
       const claimedId = await this.#claims.claim(event);
@@ -124,7 +130,7 @@ export class Inbox {
     this.#config.log.error(`an event is a dead letter: ${label} ${reasonOf(failure)}${traceOf(failure)}`);
   }
 
-  /** A failure that repeats each second has its stack only once. */
+  /** Logs a failed attempt that will be repeated. A failure that repeats each second has its stack only once. */
   #logFailure(event: Event, attempt: number, failure: AttemptError): void {
     const reason = reasonOf(failure);
     const trace = attempt === 1 || reason !== this.#lastReason ? traceOf(failure) : "";

@@ -10,7 +10,7 @@ const HOST_WAIT = 3000;
 // A pooler accepts a login at once, and may then wait for a free session.
 const IS_READ_ONLY = { text: "SHOW transaction_read_only", query_timeout: 12_000 };
 
-/** The loops share it. */
+/** Opens connections to the host of the database that accepts writes. The loops share it. */
 export class Login {
   readonly #url: Config["databaseUrl"];
 
@@ -29,7 +29,11 @@ export function hangUp(client: pg.Client): void {
   setTimeout(() => client.connection.stream.destroy(), 1000).unref(); // a vanished host does not acknowledge the end
 }
 
-/** The function may ask a store of secrets, so its error and its silence are outages. */
+/**
+ * Calls the application's function for the database's URL, and returns a URL for each host.
+ *
+ * The function may ask a store of secrets, so its error and its silence are outages.
+ */
 async function ask(url: () => string | Promise<string>): Promise<string[]> {
   try {
     const text = await within(URL_WAIT, url(), () => {
@@ -41,11 +45,16 @@ async function ask(url: () => string | Promise<string>): Promise<string[]> {
   }
 }
 
-function urlsOf(text: string): string[] {
+/** Splits the option databaseUrl into one URL for each host, or throws a TypeError if it is malformed. */
+export function urlsOf(text: string): string[] {
   return text.trim().split(/\s+/).flatMap(urlForEachHost);
 }
 
-/** pg takes only one host in a URL. An @ in the path is the rest of a password, which the log must not show. */
+/**
+ * Splits a URL with several hosts into one URL for each, or throws a TypeError if it is malformed.
+ *
+ * pg takes only one host in a URL. An @ in the path is the rest of a password, which the log must not show.
+ */
 function urlForEachHost(url: string): string[] {
   const parts = /^(postgres(?:ql)?:\/\/(?:[^/?#]*@)?)([^/?#@]*)((?:\/[^?#@]*)?(?:\?.*)?)$/.exec(url);
   const hosts = parts?.[2].split(",") ?? [];

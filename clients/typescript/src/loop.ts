@@ -13,7 +13,7 @@ import type { Outages } from "./outages.js";
 import { Pruner } from "./prune.js";
 import { type Backlog, Queues, type Row } from "./queues.js";
 
-/** After a failed attempt, and while the queues are full. */
+/** The pause after a failed attempt, and while the queues are full. */
 const PAUSE = 1000;
 
 /** What the loops of one call of serve share. */
@@ -34,7 +34,7 @@ export class Loop {
   readonly #inbox: Inbox;
   readonly #queues: Queues;
   readonly #pruner: Pruner | undefined;
-  /** For the log of an outage. */
+  /** The event that the loop is handling, for the log of an outage. */
   #inWork: Event | undefined;
 
   constructor(replica: Replica, db: Database, { prunes }: { prunes: boolean }) {
@@ -59,7 +59,11 @@ export class Loop {
     }
   }
 
-  /** Both servers answer before the first fetch, so nobody counts up deliveries during an outage. */
+  /**
+   * Runs the checks, and then handles events until a stop or an outage.
+   *
+   * Both servers answer before the first fetch, so nobody counts up deliveries during an outage.
+   */
   async #consume(stop: AbortSignal): Promise<void> {
     await this.#checks.runWithRetries(this.#db, this.#inbox);
     this.#replica.outages.resume(this.#db);
@@ -75,6 +79,7 @@ export class Loop {
     }
   }
 
+  /** Does the most urgent piece of work: the checks, a step of the prune, a queued event, or a fetch. */
   async #step(deliveries: Deliveries): Promise<void> {
     // A broken connection must show before this loop has the one message in flight.
     if (this.#db.isIdle()) await this.#db.query("SELECT");
@@ -87,7 +92,11 @@ export class Loop {
     if (delivery) return this.#handleDelivery(delivery);
   }
 
-  /** Answers JetStream after a transaction has ended. After an outage, the event comes again unanswered. */
+  /**
+   * Skips, handles or queues a fetched event, and answers JetStream after that transaction has ended.
+   *
+   * After an outage JetStream gets no answer, and delivers the event again.
+   */
   async #handleDelivery(delivery: Delivery): Promise<void> {
     const { event } = delivery;
     this.#inWork = event;
@@ -102,7 +111,11 @@ export class Loop {
     }
   }
 
-  /** Without concurrency, an event only joins a queue that exists. */
+  /**
+   * Makes an attempt at a fetched event without queueing it, and then acks or naks it.
+   *
+   * If its aggregate has a queue, the event joins that instead. Without concurrency, no event begins a queue.
+   */
   async #handleAtOnce(delivery: Delivery): Promise<void> {
     const { event, attempt } = delivery;
     try {
@@ -115,10 +128,12 @@ export class Loop {
     }
   }
 
+  /** Stores a fetched event in its aggregate's queue, acks it, and handles a free first row of some queue. */
   async #hold(delivery: Delivery): Promise<void> {
     await this.#queues.store(delivery.event);
     delivery.ack();
-    // A stop does not leave the new row behind, but it waits for the retries.
+    // Taking a row right away means that a stop does not leave the new one behind.
+    // While the checks run, no row is taken, because it must not overtake their retries.
     const row = this.#checks.areRunning() ? undefined : await this.#queues.take();
     if (row) await this.#handleRow(row);
   }

@@ -4,14 +4,17 @@ import type pg from "pg";
 import { PermanentError } from "./errors.js";
 import type { Event } from "./event.js";
 
-/** A delivered event. */
+/** A delivered event, as its handler gets it. */
 export interface Message {
-  /** The header Nats-Msg-Id, which is the same in each delivery. */
+  /** The event's id, from the header Nats-Msg-Id. It is the same in each delivery. */
   readonly id: string;
+  /** The NATS subject on which the event was published. */
   readonly subject: string;
-  /** The entity that the event is about, if the producer has named one. */
+  /** The id of the entity that the event is about, if the producer has named one. */
   readonly aggregateId: string | undefined;
+  /** The message's headers, with one value for each name. */
   readonly headers: Readonly<Record<string, string>>;
+  /** The event's payload. */
   readonly data: Uint8Array;
   /**
    * Parses the payload, or throws PermanentError if it is no JSON. It does not check the type.
@@ -20,18 +23,27 @@ export interface Message {
   json<T = unknown>(): T;
 }
 
-/** The transaction of one attempt. It runs its statements in turn, and none once the handler has ended. */
+/**
+ * The PostgreSQL transaction in which a handler writes its effect.
+ *
+ * It runs its statements in turn, and none once the handler has ended.
+ */
 export interface Transaction {
+  /** Runs a statement in the transaction, as pg's own query does. */
   query<Row extends pg.QueryResultRow = pg.QueryResultRow>(
     statement: string | pg.QueryConfig,
     values?: unknown[],
   ): Promise<pg.QueryResult<Row>>;
 }
 
-/** Gives an event its effect. It neither commits nor rolls back. */
+/** A function that gives an event its effect, in the open transaction tx. It neither commits nor rolls back. */
 export type Handler = (tx: Transaction, message: Message) => Promise<unknown>;
 
-/** Copies an event, so that nothing that the handler changes reaches its dead letter. */
+/**
+ * Returns an event as the Message that a handler gets.
+ *
+ * It is a copy, so that nothing that the handler changes reaches a dead letter.
+ */
 export function messageOf(event: Event): Message {
   const headers = Object.fromEntries(Object.entries(event.headers).map(([name, values]) => [name, values[0]]));
   const data = Buffer.from(event.payload);

@@ -7,11 +7,15 @@ import type { Database } from "./database.js";
 import { describe, SetupError } from "./errors.js";
 import { type Event, labelOf } from "./event.js";
 
-/** The loops share it, and it knows each by its connection. */
+/**
+ * Tracks which of a replica's loops are in an outage, so that it is logged once for all of them.
+ *
+ * The loops share it, and it knows each by its connection.
+ */
 export class Outages {
   readonly #config: Config;
   readonly #broker: Broker;
-  /** The loops that do not consume, of which the first speaks for all. */
+  /** The loops that do not consume. Only the first of them logs its outage. */
   readonly #waiting: Set<Database>;
 
   constructor(config: Config, broker: Broker, databases: Database[]) {
@@ -20,7 +24,11 @@ export class Outages {
     this.#waiting = new Set(databases);
   }
 
-  /** Waits a second before a loop's next try, or throws if the error is no outage. */
+  /**
+   * Logs a loop's outage, closes its connection to PostgreSQL, and waits a second before its next try.
+   *
+   * It throws instead if the error is no outage, or if NATS has closed the connection for good.
+   */
   async pause(db: Database, err: unknown, event?: Event): Promise<void> {
     if (err instanceof SetupError) throw err;
     await this.#broker.checkOpen();
@@ -32,6 +40,7 @@ export class Outages {
     await sleep(1000);
   }
 
+  /** Notes that a loop consumes again, and logs that the consumer is ready once all loops do. */
   resume(db: Database): void {
     this.#waiting.delete(db);
     if (this.#waiting.size === 0) this.#config.log.info(`the consumer ${JSON.stringify(this.#config.name)} is ready`);

@@ -30,7 +30,11 @@ export function poolOn(tx: Transaction): pg.Pool {
 
 type Callback = (err: unknown, result?: pg.QueryResult) => void;
 
-/** As much of pg.Client as a pool and an ORM use. The pool ends it at its release. */
+/**
+ * A stand-in for pg.Client that sends an ORM's statements to tx, and turns its transactions into savepoints.
+ *
+ * It has as much of pg.Client as a pool and an ORM use. The pool ends it at its release.
+ */
 class BorrowedClient extends EventEmitter {
   readonly #tx: Transaction;
   #endTurn: (() => void) | undefined; // while its transaction is open
@@ -108,7 +112,11 @@ class BorrowedClient extends EventEmitter {
     this.#endTurn = undefined;
   }
 
-  /** If this fails, the turn lasts until the ORM rolls back or releases the client. */
+  /**
+   * Releases the savepoint of the ORM's transaction, and lets the ORM's next transaction begin.
+   *
+   * If this fails, the turn lasts until the ORM rolls back or releases the client.
+   */
   async #commit(): Promise<pg.QueryResult> {
     const result = await this.#send({ text: "RELEASE inbox_orm" });
     this.#passTurn();

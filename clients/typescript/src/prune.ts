@@ -23,7 +23,7 @@ const DELETE = `DELETE FROM processed_events p WHERE ctid >= $1::tid AND ctid < 
   AND NOT EXISTS (SELECT FROM inbox_held h
     WHERE h.consumer = p.consumer AND h.event_id = split_part(p.event_id, ' from ', 1))`;
 
-/** One loop owns it. */
+/** Deletes a service's old ids from processed_events once a day, in short steps. One loop owns it. */
 export class Pruner {
   readonly #config: Config;
   readonly #age: number;
@@ -43,7 +43,7 @@ export class Pruner {
     return performance.now() >= this.#due;
   }
 
-  /** A failure only postpones the prune. */
+  /** Runs the next step of the prune, and schedules the one after it. A failure only postpones the prune. */
   async step(): Promise<void> {
     this.#steps ??= this.#prune(this.#age);
     try {
@@ -58,7 +58,7 @@ export class Pruner {
     }
   }
 
-  /** Yields the time until the next step. */
+  /** Deletes the old ids in batches, and yields the milliseconds to wait after each step. */
   async *#prune(age: number): AsyncGenerator<number> {
     const { name, log } = this.#config;
     const [{ cutOff }] = (await this.#db.query(CUT_OFF, age / 1000)).rows;

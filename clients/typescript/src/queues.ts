@@ -20,7 +20,7 @@ const QUEUE = `${SERVICE} AND aggregate_id = $3`;
 const ROW = `${QUEUE} AND place = $4 AND event_id = $5`; // a failover can issue a place again
 const FIRST = `FROM inbox_held ${QUEUE} ORDER BY place LIMIT 1`;
 const TAKEN = `aggregate_id AS queue, place::text, attempts, ${SELECTED}`;
-// The lock ends with the statement, which only passes over the rows that other loops have.
+// This skips the rows that other loops have locked. It reserves no row, because its lock ends with the statement.
 const isFree = (locks: string): string => `pg_try_advisory_xact_lock(${locks} # place)`;
 // The table is usually empty, so its statistics do not make the planner prefer the index that has the aggregate.
 // With enable_sort off, an unavoidable sort, as in a row policy, can cost enough to trigger JIT for each statement.
@@ -28,6 +28,7 @@ const BY_KEY = "SET LOCAL enable_sort = off; SET LOCAL jit = off";
 // An index scan would fetch a page for each dead row, whereas the other scans read each page once.
 const BY_PAGE = "SET LOCAL enable_indexscan = off";
 
+// This query returns a row if an aggregate has no queue.
 // It runs in the handler's transaction, so it resets enable_sort and jit, with NULL. Its WITH only locks
 // processed_events first, as a migration of the inbox's tables does, with which it could otherwise deadlock.
 const HAS_NO_QUEUE = `WITH locked AS (SELECT FROM processed_events)
@@ -47,7 +48,7 @@ const SEARCH = `${BY_PAGE};
   SELECT * FROM (SELECT count(*)::int FROM queued) backlog LEFT JOIN (SELECT ${TAKEN} FROM inbox_held
     WHERE ctid = (SELECT tid FROM ranked WHERE ${isFree("$3")} LIMIT 1)) front ON true`;
 const LOCK = "SELECT WHERE pg_try_advisory_xact_lock($1)";
-// It need not wait for the disk: a row that comes back after a crash is a duplicate.
+// The deletion need not wait for the disk: a row that comes back after a crash is a duplicate.
 const DELETE = `SET LOCAL synchronous_commit = off; DELETE FROM inbox_held ${ROW};
   ${BY_KEY}; SELECT place ${FIRST}`;
 // due_at stays the time of arrival, so that InboxHeldEvents sees an event that keeps failing.
@@ -57,12 +58,16 @@ const COUNT_FAILURE = `UPDATE inbox_held SET attempts = greatest(attempts, $6) $
 type Found = EventRow & { queue: string; place: string; attempts: number };
 type Searched = { count: number } & (Found | { queue: null });
 
-/** The loops share it. */
+/** What a replica knows of the service's rows in inbox_held. The loops share it. */
 export class Backlog {
-  /** As the latest search has counted them, with this replica's changes since. */
+  /** The number of rows, as the latest search has counted them, with this replica's changes since. */
   rows = 0;
   nextSearch = 0;
-  /** The places of the loops' rows. A failure ends its session, and with it the row's lock. */
+  /**
+   * The places of the rows that this replica's loops are working on.
+   *
+   * Their locks are not enough: a failure ends its session, and with it the row's lock.
+   */
   readonly inWork = new Set<bigint>();
 
   isFull(): boolean {
@@ -79,12 +84,16 @@ export interface Row {
   event: Event;
 }
 
-/** One loop owns it. */
+/**
+ * Stores events in their aggregates' queues in inbox_held, and hands out the first row of each queue.
+ *
+ * One loop owns it.
+ */
 export class Queues {
   readonly #name: string;
   readonly #service: [name: string, stream: string];
   readonly #beginsQueues: boolean;
-  /** A row's lock is this XOR its place, in both languages. */
+  /** The base of the advisory locks: a row's lock is this XOR its place, in both languages. */
   readonly #locks: bigint;
   readonly #db: Database;
   readonly #access: Access;
@@ -103,7 +112,7 @@ export class Queues {
     this.#backlog = backlog;
   }
 
-  /** An event that comes straight from JetStream has its turn unless its aggregate has a queue. */
+  /** Returns the condition for handling an event straight from JetStream: that its aggregate has no queue. */
   turnOf(event: Event): Turn {
     if (!this.#access.queues) return ANY_TIME;
     return { text: HAS_NO_QUEUE, values: [...this.#service, queueOf(event)], settings: [BY_KEY] };
@@ -116,7 +125,7 @@ export class Queues {
     this.#nextQueue = queue;
   }
 
-  /** Returns a free first row, which the caller must release. */
+  /** Returns the first row of some queue, if there is one that no loop is working on. The caller must release it. */
   async take(): Promise<Row | undefined> {
     for (let row = await this.#find(); row; row = await this.#find()) {
       if (this.#backlog.inWork.has(row.place)) continue;
@@ -126,6 +135,7 @@ export class Queues {
     return undefined;
   }
 
+  /** Lets the replica's loops take a row again. */
   release(row: Row): void {
     this.#backlog.inWork.delete(row.place);
   }
@@ -136,7 +146,11 @@ export class Queues {
     this.#nextQueue = hasMore ? row.queue : undefined;
   }
 
-  /** The pause keeps other loops from the row. It also occupies this loop, which bounds the failing events. */
+  /**
+   * Keeps a failed row locked for a pause, counts its failure, and leaves it first in its queue.
+   *
+   * The lock keeps other loops from the row. The pause also occupies this loop, which bounds the failing events.
+   */
   async putBack(row: Row, pause: number): Promise<void> {
     await this.#db.bookkeeping(async () => {
       await this.#db.query(row.lock.text, ...row.lock.values);
@@ -146,17 +160,25 @@ export class Queues {
     this.searchNext();
   }
 
-  /** The row's lock was not free, but another loop may only have looked at it. */
+  /**
+   * Makes this loop try a row's queue again at its next step.
+   *
+   * The row's lock was not free, but another loop may only have looked at it.
+   */
   lookAgain(row: Row): void {
     this.#nextQueue = row.queue;
   }
 
-  /** Lets this loop fetch only once no first row is free. */
+  /** Makes this loop search all queues, and fetch from JetStream only once no first row is free. */
   searchNext(): void {
     this.#mustSearch = true;
   }
 
-  /** Tries the queue that this loop has last touched. A search of all queues reads each dead row, so it is rare. */
+  /**
+   * Returns a free first row, from the queue that this loop has last touched, or else from a search that is due.
+   *
+   * A search of all queues reads each dead row, so it is rare.
+   */
   async #find(): Promise<Row | undefined> {
     const queue = this.#nextQueue;
     this.#nextQueue = undefined;
@@ -169,6 +191,7 @@ export class Queues {
     return isDue && mayHaveRows ? this.#search() : undefined;
   }
 
+  /** Searches all queues for a free first row, counts their rows, and schedules the next search. */
   async #search(): Promise<Row | undefined> {
     const began = performance.now();
     this.#backlog.nextSearch = began + searchInterval(0); // so the other loops do not search meanwhile
@@ -194,7 +217,11 @@ function queueOf(event: Event): string {
   return characters.slice(0, KEY_LENGTH).join("");
 }
 
-/** A slow search, as under an old snapshot, is repeated less often. */
+/**
+ * Returns the milliseconds until the next search, from the duration of the last one.
+ *
+ * A slow search, as under an old snapshot, is repeated less often.
+ */
 function searchInterval(duration: number): number {
   return Math.min(500 + 50 * duration, 30_000);
 }

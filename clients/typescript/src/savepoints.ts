@@ -13,21 +13,23 @@ const COMMAND = /(?:^|;)\s*(savepoint|release|rollback\s+to)\s+(?:savepoint\s+)?
 interface Savepoint {
   name: string;
   sender: object | undefined;
-  /** Another sender's statement has run since. */
+  /** Whether another sender's statement has run since the savepoint was set. */
   shared: boolean;
 }
 
+/** The open savepoints of one attempt, and whether a rollback has undone another sender's statement. */
 export class Savepoints {
   readonly #open: Savepoint[] = []; // the innermost first
   #fault: string | undefined;
 
-  /** Why the attempt must not commit, once its handler has ended. */
+  /** The reason why the attempt must not commit once its handler has ended, if there is one. */
   get fault(): string | undefined {
     if (this.#fault) return this.#fault;
     if (this.#open.some(({ sender }) => sender)) return "the handler has left a transaction of its ORM open";
     return undefined;
   }
 
+  /** Marks other senders' savepoints as shared, and follows the savepoint commands of a successful statement. */
   noteSuccess({ text, [SENDER]: sender }: Statement): void {
     for (const savepoint of this.#open) {
       if (savepoint.sender !== sender) savepoint.shared = true;
@@ -38,6 +40,7 @@ export class Savepoints {
     }
   }
 
+  /** Fails the attempt if the statement that has failed is an ORM's request for another isolation level. */
   noteFailure({ text, [SENDER]: sender }: Statement): void {
     if (sender && /^\s*set transaction .*isolation level/i.test(text)) {
       this.#fault ??= "a transaction of the ORM has asked for another isolation level than that of its event";

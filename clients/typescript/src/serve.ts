@@ -13,7 +13,9 @@ import { Backlog } from "./queues.js";
 import { runAll, runUntil } from "./tasks.js";
 
 /**
- * Gives each event of the handlers' subjects one effect, in order, through outages of both servers.
+ * Consumes events from JetStream until a stop, and calls each event's handler in a PostgreSQL transaction.
+ *
+ * Each event of the handlers' subjects has one effect, in order, through outages of both servers.
  *
  * @throws TypeError if an option is wrong.
  * @throws SetupError if the tables or the JetStream consumer are unusable.

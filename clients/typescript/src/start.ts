@@ -12,14 +12,14 @@ import { committedAt, isRepaired, microsOf, parseTime } from "./event.js";
 
 const READ = "SELECT history ->> 'start' AS text FROM inbox_consumers WHERE stream = $1 AND durable = $2";
 
-/** Why an event is recorded without an effect. */
+/** The reason why an event is recorded without an effect. */
 export type Exclusion = "before startTime" | "repaired history";
 
-/** The loops share it. */
+/** Knows where the service begins, and so which events are too old for it. The loops share it. */
 export class Start {
   readonly #config: Config;
   readonly #consumer: Consumer;
-  /** As recorded, with its nanoseconds. */
+  /** The start as it is recorded, with its nanoseconds. */
   #text: string | undefined;
   #recorded: bigint | undefined;
   #hasWarned = false;
@@ -63,7 +63,11 @@ export class Start {
     return microsOf(startTime) > this.#recorded ? startTime.toISOString() : this.#text;
   }
 
-  /** The time of the commit decides, because a repair stores old events with new times. */
+  /**
+   * Returns the reason why an event is too old for the service, or nothing if it is to be handled.
+   *
+   * The time of the commit decides, because a repair stores old events with new times.
+   */
   async excludes({ event, storedAt }: Delivery): Promise<Exclusion | undefined> {
     const { startTime } = this.#config;
     if (startTime && (committedAt(event) ?? storedAt) < microsOf(startTime)) return "before startTime";

@@ -28,11 +28,12 @@ export function overlap(one: string, other: string): boolean {
   return ours.length === theirs.length;
 }
 
+/** Returns the subjects that no single one of the patterns covers. */
 export function uncovered(subjects: string[], patterns: string[]): string[] {
   return subjects.filter((subject) => !patterns.some((pattern) => covers(pattern, subject)));
 }
 
-/** Returns a regular expression for PostgreSQL that matches the same subjects. */
+/** Returns a regular expression for PostgreSQL that matches the same subjects as the pattern. */
 export function asRegex(pattern: string): string {
   const tokens = pattern.split(".").map((token) => {
     if (token === "*") return "[^.]+";

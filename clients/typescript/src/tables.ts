@@ -17,7 +17,11 @@ const DROPPED = "https://github.com/relay/relay/blob/main/docs/runbook.m
 const HELP = "https://github.com/relay/relay/blob/main/docs/reference/inbox.md#a-table-of-your-own";
 const NO_SUCH_KEY = "42P10";
 
-/** hasAcks was asked before this call, or it could be the work of a replica that has just created the tables. */
+/**
+ * Creates the inbox's missing tables, and throws a SetupError if processed_events cannot hold the claims.
+ *
+ * The caller must find out hasAcks first. Later, the acks could be those of a replica that has just created the tables.
+ */
 export async function prepareTables(db: Database, { name, log }: Config, hasAcks: boolean): Promise<void> {
   const [{ missing }] = (await db.query<{ missing: string | null }>(MISSING)).rows;
   const isNew = missing?.includes("processed_events") ?? false;
@@ -56,7 +60,11 @@ async function create(db: Database, missing: string, isNew: boolean): Promise<vo
   }
 }
 
-/** Tries the key. Claiming one id twice would not do: now() stands still, so a key with processed_at would pass. */
+/**
+ * Says what is wrong with processed_events, if anything, by inserting two trial claims.
+ *
+ * Claiming one id twice would not test the key: now() stands still, so a key with processed_at would pass.
+ */
 async function faultOfClaims(db: Database, name: string): Promise<string | undefined> {
   const probe = `probe ${randomBytes(6).toString("hex")}`;
   try {
@@ -69,7 +77,9 @@ async function faultOfClaims(db: Database, name: string): Promise<string | undef
   }
 }
 
-/** These classes of SQLSTATE are about a table, its schema or a privilege, and so do not pass like an outage. */
+/**
+ * Tells whether PostgreSQL's error is about a table, its schema or a privilege, and so will not pass like an outage.
+ */
 function isLasting(err: unknown): err is pg.DatabaseError {
   return err instanceof pg.DatabaseError && /^(0A|22|23|3F|42|55000|P0)/.test(err.code ?? "");
 }

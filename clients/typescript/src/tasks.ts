@@ -1,6 +1,10 @@
 // Waits for work that cannot be cancelled, up to a stop, an error or a deadline.
 
-/** Waits for all. The first error stops the others, and is thrown when they have ended. */
+/**
+ * Runs the works concurrently until all have ended.
+ *
+ * The first error stops the others, and is thrown when they have ended.
+ */
 export async function runAll(stop: AbortSignal, works: { run(stop: AbortSignal): Promise<void> }[]): Promise<void> {
   const failure = new AbortController();
   const signal = AbortSignal.any([stop, failure.signal]);
@@ -17,7 +21,11 @@ export function runUntil(stop: AbortSignal, work: Promise<void>): Promise<void> 
   });
 }
 
-/** Waits for the work. If that takes too long, the result is what late returns or throws. */
+/**
+ * Returns the work's result, or calls late for one if the work takes longer than the milliseconds.
+ *
+ * If late throws, so does this function.
+ */
 export async function within<T>(milliseconds: number, work: T | Promise<T>, late: () => T): Promise<T> {
   let timer: NodeJS.Timeout | undefined;
   const deadline = new Promise((resolve) => {

@@ -1,3 +1,5 @@
+// Keeps the process alive when the error of a handler's statement is not awaited.
+//
 // Node.js exits at a rejection that nobody handles. After a forgotten await, the error of a handler's statement is one,
 // and its event would end each replica instead of becoming a dead letter.
 

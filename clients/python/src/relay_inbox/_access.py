@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from ._database import Database
 
-# In another encoding than UTF8, inbox_held could refuse the aggregate or the headers of an event.
+# Queues need UTF8. In another encoding, inbox_held could refuse the aggregate or the headers of an event.
 _READ = """SELECT
     (SELECT has_column_privilege(attrelid, attnum, 'SELECT') AND has_column_privilege(attrelid, attnum, 'INSERT')
         FROM pg_attribute
@@ -20,7 +20,10 @@ _READ = """SELECT
 
 @dataclass
 class Access:
-    """A field is None if its table or column is missing, and False if the role lacks a privilege."""
+    """The optional features that the tables and the role's privileges allow.
+
+    A field is None if its table or column is missing, and False if the role lacks a privilege.
+    """
 
     fingerprints: bool | None = None
     renewals: bool | None = None

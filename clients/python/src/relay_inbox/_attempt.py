@@ -16,7 +16,10 @@ _CANCEL_SECONDS = 11  # psycopg takes up to ten to cancel a statement
 
 
 async def call_handler(tx: Connection, handler: Handler, message: Message, timeout: float) -> None:
-    """Return if the transaction may commit. Otherwise close the connection, and raise AttemptError or an outage."""
+    """Call a handler within its timeout, and return only if its transaction may commit.
+
+    Otherwise close the connection, and raise AttemptError or an outage.
+    """
     attempt = Attempt(message.id)
     late = AttemptError(f"the handler has exceeded its timeout of {timeout:g} s")
 

@@ -21,7 +21,7 @@ SECOND = 1_000_000_000  # in JetStream's JSON
 
 
 class Broker:
-    """The loops share it."""
+    """A replica's connection to NATS. The loops share it."""
 
     def __init__(self, name: str, urls: str, options: Mapping[str, Any] | None) -> None:
         given = {option: value for option, value in (options or {}).items() if value is not None}
@@ -30,11 +30,11 @@ class Broker:
         self.client = _Client()
 
     async def connect(self) -> None:
-        """Wait for a server. The client then reconnects by itself."""
+        """Connect to NATS, and wait until a server answers. The client then reconnects by itself."""
         await self.client.connect(**self._options)
 
     async def request(self, api: str, body: object = None) -> Any:
-        """Call JetStream's API."""
+        """Send a request to JetStream's API, and return its answer or raise its error."""
         payload = b"" if body is None else json.dumps(body).encode()
         try:
             reply = await self.client.request(f"$JS.API.{api}", payload, timeout=5)
@@ -48,11 +48,12 @@ class Broker:
         return answer
 
     def check_open(self) -> None:
+        """Raise if NATS has closed the connection for good."""
         if self.client.is_closed:
             raise ConnectionError(f"NATS has closed the connection: {self.client.last_error}")
 
     async def close(self) -> None:
-        """Send the last ack, unless the server is away."""
+        """Close the connection to NATS. It first sends the last ack, unless the server is away."""
         closing = spawn(self.client.close())
         try:
             await asyncio.wait([closing], timeout=2)
@@ -62,9 +63,10 @@ class Broker:
 
 
 class _Client(Client):
-    """nats-py waits until the server confirms the end of TLS, which a silent one never does.
+    """A NATS client that drops its socket when a connection is lost or closed.
 
-    It has no public way to drop its socket. If its private names change, this class does nothing.
+    nats-py waits until the server confirms the end of TLS, which a silent server never does. It has no public way to
+    drop its socket. If its private names change, this class does nothing.
     """
 
     def hang_up(self) -> None:
@@ -83,13 +85,17 @@ async def _log_error(err: Exception) -> None:
 
 
 def _check_version() -> None:
-    """pip lets another package downgrade the client. pyproject.toml says what an old one does."""
+    """Raise SetupError if the installed nats-py is too old.
+
+    pip lets another package downgrade it. pyproject.toml says what an old version does.
+    """
     installed = version("nats-py")
     if [int(part) for part in installed.split(".")[:2]] < [2, 17]:
         raise SetupError(f"nats-py {installed} is too old: install 2.17 or later")
 
 
 def _parameters_of(urls: object) -> dict[str, Any]:
+    """Turn a list of NATS URLs into the client's options, or raise ValueError if one is malformed."""
     malformed = ValueError("nats_url: want nats://HOST:PORT, or several with commas; percent-encode a password")
     if not isinstance(urls, str):
         raise malformed

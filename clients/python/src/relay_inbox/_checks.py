@@ -16,13 +16,16 @@ from ._tasks import spawn
 
 _EVERY_SECONDS = 5
 
-# It tells `relay verify` that a service without acks has pruned no ids.
+# This row tells `relay verify` that a service without acks has pruned no ids.
 _REGISTER = """INSERT INTO inbox_horizons (consumer) SELECT %s
     WHERE NOT EXISTS (SELECT FROM processed_events WHERE consumer = %s) ON CONFLICT DO NOTHING"""
 
 
 class Checks:
-    """The loops share it, and read its findings in `access` and `start`."""
+    """Checks the role's privileges, the service's start and its JetStream consumer, and runs requested retries.
+
+    The loops share it, and read its findings in `access` and `start`.
+    """
 
     def __init__(self, config: Config, consumer: Consumer) -> None:
         self.access = Access()
@@ -53,9 +56,10 @@ class Checks:
         return self._running is not None and not self._running.done()
 
     async def run_with_retries(self, db: Database, inbox: Inbox) -> None:
-        """One loop runs the checks and the requested retries. The others wait, so that no new event overtakes those.
+        """Run the checks and then the requested retries of dead letters, or wait for the loop that is running them.
 
-        They also share its error. If each tried in turn, each would wait out its own silent connection.
+        The other loops wait so that no new event overtakes a retry. They also share the running loop's error. If each
+        tried in turn, each would wait out its own silent connection.
         """
         await db.connect()  # a loop that gets no connection must not fail the others
         if self._running is None or self._running.done():
@@ -70,6 +74,7 @@ class Checks:
         self._due = time.monotonic() + _EVERY_SECONDS
 
     async def _inspect(self, db: Database) -> None:
+        """Read the role's privileges and the service's start, ensure the JetStream consumer, and record its filter."""
         await self.access.read(db)
         await self.start.read(db, self.access)
         # A fetch from a deleted consumer can look as if there were no message.

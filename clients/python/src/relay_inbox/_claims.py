@@ -27,7 +27,8 @@ _RENEW = f"UPDATE processed_events SET processed_at = now() {_KEY}"
 # too. It does if it has written WAL. The message needs no grant, and is rolled back so that no slot delivers it.
 _WRITE_WAL = """DO $$BEGIN PERFORM pg_logical_emit_message(true, '', ''); RAISE insufficient_privilege;
     EXCEPTION WHEN insufficient_privilege THEN END$$"""
-# Other replicas wait for this lock, where a hang-up ends their sessions, and not in their own commits.
+# Other replicas with the same duplicate wait for this lock, and not for the standby in commits of their own.
+# A hang-up ends a session that waits for a lock, but not one that waits in its commit.
 _LOCK_IF_STANDBY = """SELECT pg_advisory_xact_lock(hashtextextended(%s, 0))
     WHERE current_setting('synchronous_standby_names') <> ''
     AND EXISTS (SELECT FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))"""
@@ -49,7 +50,7 @@ ANY_TIME = Turn("SELECT")
 
 
 class Claims:
-    """One loop owns it."""
+    """Records the ids of events in processed_events, and so recognises duplicates. One loop owns it."""
 
     def __init__(self, name: str, db: Database, access: Access) -> None:
         self._name = name
@@ -72,13 +73,19 @@ class Claims:
             yield tx, claimed_id
 
     async def claim(self, event: Event) -> str | None:
-        """Return the recorded id, or None for a duplicate. It is not the event's own if another source has used that."""
+        """Record an event's id in the open transaction, and return the recorded id, or None for a duplicate.
+
+        The recorded id is a substitute if another source has used the event's own id.
+        """
         fingerprint = self._fingerprint_of(event)
         is_new = await self._insert(event.id, fingerprint)
         return event.id if is_new else await self._resolve_conflict(event, fingerprint)
 
     async def _resolve_conflict(self, event: Event, fingerprint: bytes | None) -> str | None:
-        """The event's id is already recorded, for this event or for one of another source."""
+        """Decide whether an event whose id is already recorded is a duplicate, or a new event of another source.
+
+        Return None for a duplicate, and otherwise the substitute id that it has claimed.
+        """
         await self._renew(event, event.id)
         if fingerprint and collide(fingerprint, await self._stored_fingerprint(event)):
             substitute = qualified_id(event)
@@ -91,6 +98,7 @@ class Claims:
         return None
 
     async def _insert(self, event_id: str, fingerprint: bytes | None) -> bool:
+        """Claim an id, and tell whether it was new."""
         sql, values = self._statement(ANY_TIME, event_id, fingerprint)
         (inserted,) = await self._db.row(sql, *values)
         return bool(inserted)
@@ -103,7 +111,10 @@ class Claims:
         return head + _PLAIN_CLAIM, (*turn.values, *key, *key)
 
     async def _renew(self, event: Event, event_id: str) -> None:
-        """The id must outlive a repair's copy, too."""
+        """Move a recorded id's processed_at to now if the event is a repair's copy.
+
+        A prune must keep the id for as long as the stream keeps that copy.
+        """
         if event.is_repaired and self._access.renewals:
             await self._db.execute(_RENEW, self._name, event_id)
 

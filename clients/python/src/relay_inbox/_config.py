@@ -18,6 +18,8 @@ _MOST_LOOPS = 1000  # inbox_held has no more rows for them
 
 @dataclass(frozen=True)
 class Config:
+    """The checked arguments of `serve`."""
+
     name: str
     stream: str
     handlers: Mapping[str, Handler]
@@ -74,6 +76,7 @@ def _check_handlers(handlers: object) -> None:
 
 
 def _is_handler(handler: Any) -> bool:
+    """Tell whether an object is an async function that can be called with (tx, message)."""
     try:
         inspect.signature(handler, follow_wrapped=False).bind("tx", "message")
     except (TypeError, ValueError):

@@ -22,9 +22,9 @@ class Attempt:
 
     event_id: str
     ended: bool = False
-    refused: bool = False  # a statement
-    unfinished: int = 0  # statements, savepoints and sessions
-    waiting: asyncio.Task[Any] | None = None  # for PostgreSQL
+    refused: bool = False  # whether a statement was refused
+    unfinished: int = 0  # the number of running statements, open savepoints and open sessions
+    waiting: asyncio.Task[Any] | None = None  # the task that waits for PostgreSQL
     aborted_by: psycopg.Error | None = None  # what has failed or ended the transaction; later errors can hide it
     savepoints: Savepoints = field(default_factory=Savepoints)
 
@@ -63,13 +63,17 @@ def must_finish() -> Iterator[None]:
 
 
 def _follow(query: object) -> None:
+    """Pass a statement that has succeeded to the current attempt's record of savepoints."""
     attempt = current_attempt.get()
     if attempt is not None and isinstance(query, str):
         attempt.savepoints.follow(query)
 
 
 def _guarded(factory: Any) -> Any:
-    """Put the guards outside a class of cursors. Beneath an instrumentation's `async def`, they would need its await."""
+    """Return a subclass of a cursor class that counts unfinished statements and follows savepoints.
+
+    The guards must be outermost: beneath an instrumentation's `async def`, they would run only once that is awaited.
+    """
     if not isinstance(factory, type) or "_has_guards" in vars(factory):
         return factory
 
@@ -93,6 +97,8 @@ def _guarded(factory: Any) -> Any:
 
 
 class Connection(psycopg.AsyncConnection[Any]):
+    """The connection that a handler gets as tx, which refuses statements outside the handler's transaction."""
+
     @property
     def cursor_factory(self) -> Any:
         return self._cursor_factory
@@ -112,7 +118,10 @@ class Connection(psycopg.AsyncConnection[Any]):
 
     @asynccontextmanager
     async def transaction(self, *args: Any, **kwargs: Any) -> AsyncIterator[psycopg.AsyncTransaction]:
-        """psycopg sends the commands of this savepoint without a cursor."""
+        """Open a savepoint as psycopg does, and note its commands in the attempt's record of savepoints.
+
+        psycopg sends those commands without a cursor, so the cursor's guards miss them.
+        """
         block = None
         try:
             with must_finish():
@@ -126,7 +135,10 @@ class Connection(psycopg.AsyncConnection[Any]):
                 _follow(f'RELEASE "{block.savepoint_name}"')
 
     async def wait(self, *args: Any, **kwargs: Any) -> Any:
-        """psycopg sends every statement through this method."""
+        """Run a statement and note its outcome in the attempt, or refuse it if the attempt's transaction has ended.
+
+        psycopg sends every statement through this method.
+        """
         attempt = current_attempt.get()
         if attempt is None:
             return await super().wait(*args, **kwargs)
@@ -152,7 +164,7 @@ class Connection(psycopg.AsyncConnection[Any]):
         return self.pgconn.transaction_status == TransactionStatus.INTRANS
 
     async def cancel_safe(self, *, timeout: float = 30) -> None:
-        """Cancel only a handler's statement when its task is cancelled.
+        """Cancel the running statement of a cancelled task, but only if it is a handler's statement.
 
         A cancelled COMMIT stops waiting for the synchronous standby. Another replica would then ack the event as a
         duplicate, and a failover would lose its effect.
@@ -162,7 +174,10 @@ class Connection(psycopg.AsyncConnection[Any]):
 
 
 async def _refuse(attempt: Attempt) -> None:
-    """Log the refusal, too, because nobody may await this task."""
+    """Raise an error for a statement that comes after the end of its attempt's transaction.
+
+    The first refusal is also logged, because it is possible that nobody awaits the statement's task.
+    """
     text = f"this task belongs to event {attempt.event_id!r}, whose transaction has ended, so the statement is refused"
     if not attempt.refused:
         log.error(text)

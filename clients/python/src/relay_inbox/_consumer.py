@@ -26,7 +26,7 @@ _MANUAL = "https://github.com/relay/relay/blob/main/docs/"
 
 
 class Consumer:
-    """The loops share it."""
+    """Creates, checks and reads the service's JetStream consumer. The loops share it."""
 
     def __init__(self, config: Config, broker: Broker) -> None:
         self._config = config
@@ -36,7 +36,10 @@ class Consumer:
         self._next_warning = 0.0
 
     async def ensure(self, start: str | None) -> Any:
-        """Create the consumer if it is missing, judge it, and return its info. One that exists keeps its settings."""
+        """Create the JetStream consumer if it is missing, check its settings, and return its info.
+
+        A consumer that exists keeps its settings.
+        """
         try:
             info = await self.info()
         except APIError as err:
@@ -76,6 +79,7 @@ class Consumer:
         return info
 
     async def _complete_filter(self, settings: Any) -> Any:
+        """Give the consumer the filter that its creation has left in its metadata, and return its new info."""
         metadata = {key: value for key, value in settings["metadata"].items() if key != _PENDING_FILTER}
         await self._put("update", settings | {"filter_subjects": _pending_filter_of(settings), "metadata": metadata})
         return await self.info()  # a server that has restarted answers an update with the former settings
@@ -85,6 +89,7 @@ class Consumer:
         return await self._broker.request(f"CONSUMER.CREATE.{self._path}", request)
 
     def _warn(self, warnings: list[str]) -> None:
+        """Log the warnings if they have changed, and otherwise every five minutes."""
         if warnings == self._warned and time.monotonic() < self._next_warning:
             return
         self._warned = warnings
@@ -116,13 +121,17 @@ def _settings_for(config: Config, start: str | None) -> dict[str, object]:
 
 
 def _pending_filter_of(settings: Any) -> list[str]:
+    """Return the subjects that a consumer's metadata has for a filter that is not set yet."""
     if settings.get("filter_subjects") or settings.get("filter_subject"):
         return []
     return str(settings.get("metadata", {}).get(_PENDING_FILTER, "")).split()
 
 
 def _check_subjects(stream: Any, config: Config) -> None:
-    """NATS accepts a filter that can match nothing, such as a topic without its prefix."""
+    """Raise SetupError if the stream cannot have a handler's subject.
+
+    NATS accepts a filter that can match nothing, such as a topic without its prefix.
+    """
     if any(map(stream.get, ("mirror", "sources", "subject_transform"))):  # its messages can have any subject
         return
     for subject in config.handlers:
@@ -133,6 +142,7 @@ def _check_subjects(stream: Any, config: Config) -> None:
 
 
 def _fault_of(settings: Any, config: Config) -> str | None:
+    """Say why the service cannot use a consumer with these settings, or return None if it can."""
     if settings.get("deliver_subject") or not settings.get("durable_name"):
         return "is no durable pull consumer"
     if settings.get("priority_groups"):

@@ -32,16 +32,19 @@ _DURABLE = "SELECT set_config('synchronous_commit', 'local', true) WHERE current
 # A cursor WITH HOLD is evaluated at the commit, so this one makes each commit fail until it is closed.
 # Closing it fails in any other transaction, and in a failed one.
 _GUARD = "DECLARE inbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit its transaction')"
-# At the role's own level, the loops could fail each other's statements.
+# If the role's default isolation level were stricter, the loops could fail each other's statements.
 _READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
 
 
 class OutOfTurnError(Exception):
-    """It is not the event's turn. No handler has run, so the transaction is rolled back and its connection kept."""
+    """The error of a claim whose event must wait, behind its aggregate's queue or for a row that another loop has.
+
+    No handler has run, so the transaction is rolled back and its connection kept.
+    """
 
 
 class Database:
-    """Connects when it is needed. One loop owns it."""
+    """A loop's connection to PostgreSQL, which is opened when it is needed. One loop owns it."""
 
     def __init__(self, login: Login, timeout: float) -> None:
         self._login = login
@@ -70,7 +73,9 @@ class Database:
 
     @asynccontextmanager
     async def transaction(self, opening: str = "SELECT", *values: object) -> AsyncIterator[tuple[Connection, _Row]]:
-        """A handler's transaction. A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError.
+        """Run the block in a transaction for a handler, and commit it.
+
+        A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError.
 
         The opening query is sent with BEGIN, so it costs no round trip. The block gets its first row, as from `row`.
         Its values are quoted into the text, and can appear in the server's log.
@@ -91,7 +96,7 @@ class Database:
 
     @asynccontextmanager
     async def bookkeeping(self, *, commit: bool = True) -> AsyncIterator[None]:
-        """A transaction without a handler, which also commits to disk."""
+        """Run the block in a transaction for the package's own statements, whose commit waits for the disk."""
         connection = await self.connect()
         try:
             await _send(connection, f"BEGIN; {_READ_COMMITTED}; {self._limits(_DEADLINE_SECONDS)}; {_DURABLE}")
@@ -116,7 +121,7 @@ class Database:
         return cursor
 
     async def row(self, sql: str, *values: object) -> _Row:
-        """Return the first row, or an empty tuple."""
+        """Run a statement, and return its first row, or an empty tuple."""
         cursor = await self.execute(sql, *values)
         return await cursor.fetchone() or ()
 
@@ -133,11 +138,17 @@ class Database:
             raise AttemptError(f"the commit has failed: {describe(err)}") from err
 
     def _commit(self) -> str:
-        """A slow deferred trigger runs on after a hang-up, and the next attempt then finds a duplicate."""
+        """Return the SQL that commits a transaction, even if the client hangs up meanwhile.
+
+        A slow deferred trigger thus runs to its end, and the next attempt finds a duplicate.
+        """
         return f"{self._lock_commits}; {self._watch_client(0)} COMMIT"
 
     def _limits(self, seconds: float) -> str:
-        """The timeouts release the locks of a frozen replica."""
+        """Return the SQL that sets a transaction's timeouts on the server.
+
+        They release the locks of a frozen replica.
+        """
         limit = math.ceil((seconds + _GRACE_SECONDS) * 1000)
         return (
             f"{self._watch_client(1000)} "
@@ -145,11 +156,15 @@ class Database:
         )
 
     def _watch_client(self, milliseconds: int) -> str:
-        """Without this, a session that waits for a lock does not notice a hang-up."""
+        """Return the SQL that sets how often PostgreSQL checks for a lost client, or "" if it cannot.
+
+        Without that check, a session that waits for a lock does not notice a hang-up.
+        """
         return f"SET LOCAL client_connection_check_interval = {milliseconds};" if self._can_watch_client else ""
 
 
 async def _can_watch_client(connection: Connection) -> bool:
+    """Tell whether PostgreSQL accepts client_connection_check_interval."""
     try:
         await _send(connection, "SELECT set_config('client_connection_check_interval', '1000', true)")
     except (InvalidParameterValue, UndefinedObject):  # on Windows, and before PostgreSQL 14
@@ -158,17 +173,17 @@ async def _can_watch_client(connection: Connection) -> bool:
 
 
 class _TextLoader(Loader):
-    """With the encoding SQL_ASCII, psycopg would return text as bytes."""
+    """Decodes text columns as UTF-8. With the encoding SQL_ASCII, psycopg would return text as bytes."""
 
     def load(self, data: Buffer) -> str:
         return bytes(data).decode(errors="replace")
 
 
 async def _send(connection: Connection, sql: str, values: tuple[object, ...] = (), *, quote: bool = False) -> _Cursor:
-    """Return the result of the last statement, or hang up at the deadline.
+    """Send SQL and return the result of its last statement, or hang up and raise at the deadline.
 
-    It never cancels: that would end a commit's wait for the synchronous standby, and report a success.
-    With quote, the values become part of the text, because PostgreSQL binds them only for a single statement.
+    It never cancels: that would end a commit's wait for the synchronous standby, and report a success. With quote, the
+    values become part of the text, because PostgreSQL binds them only for a single statement.
     """
     is_late = False
 

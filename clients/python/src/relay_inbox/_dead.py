@@ -8,7 +8,8 @@ from ._subjects import as_regex
 _STORE = f"""INSERT INTO inbox_dead (consumer, {COLUMNS}, reason, attempts)
     VALUES (%s, %s, %s, %s, %s, %s::jsonb, %s, %s, %s)"""
 # A request for a retry is a negative number of attempts.
-# One of another stream can belong to another call of serve under this name, which has its handler.
+# Several calls of serve can share a name, each with its own stream. So a dead letter of another stream is retried
+# here only if this call has a handler for its subject.
 _FIND_REQUEST = """SELECT event_id FROM inbox_dead
     WHERE consumer = %s AND attempts < 0 AND (stream = %s OR subject ~ %s) ORDER BY stream_sequence LIMIT 1"""
 _REQUEST = "WHERE consumer = %s AND event_id = %s AND attempts < 0"
@@ -19,7 +20,7 @@ _END_REQUEST = f"UPDATE inbox_dead SET attempts = -attempts, failed_at = now(), 
 
 
 class DeadLetters:
-    """One loop owns it."""
+    """Stores a service's dead letters, and finds, takes and ends the requests to retry them. One loop owns it."""
 
     def __init__(self, config: Config, db: Database) -> None:
         self._name = config.name
@@ -31,16 +32,20 @@ class DeadLetters:
         await self._db.execute(_STORE, self._name, *event.to_row(), storable(reason), attempts)
 
     async def find_request(self) -> str | None:
-        """Return the event id of the oldest request."""
+        """Return the id of the oldest dead letter for which a retry is requested, if there is one."""
         row = await self._db.row(_FIND_REQUEST, self._name, self._stream, self._handled)
         return row[0] if row else None
 
     async def take_request(self, event_id: str) -> Event | None:
-        """Delete a dead letter in the open transaction. Return None if another replica has served the request."""
+        """Delete a dead letter whose retry is requested, in the open transaction, and return its event.
+
+        Return None if another replica has served the request.
+        """
         await self._db.execute(_RESTORE_CLAIM, self._name, event_id)  # a replay or a prune may have deleted it
         row = await self._db.row(_TAKE_REQUEST, self._name, event_id)
         return Event.from_row(row) if row else None
 
     async def end_request(self, event_id: str, reason: str) -> None:
+        """Turn a request whose retry has failed back into a plain dead letter, with the new reason."""
         async with self._db.bookkeeping():
             await self._db.execute(_END_REQUEST, storable(reason), self._name, event_id)

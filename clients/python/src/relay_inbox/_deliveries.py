@@ -32,7 +32,11 @@ class Delivery:
         self._msg = msg
 
     async def keep_during(self, attempt: Awaitable[bool]) -> bool:
-        """Another replica could only wait for the claim of a slow handler, and each delivery would use up an attempt."""
+        """Await an attempt, and meanwhile tell JetStream every few seconds that the message is in progress.
+
+        Otherwise JetStream would redeliver the event of a slow handler. Another replica could only wait for its claim,
+        and each delivery would use up an attempt.
+        """
         progress: asyncio.Task[object] | None = None
 
         def begin_reports() -> None:
@@ -61,7 +65,7 @@ class Delivery:
 
 
 class Deliveries:
-    """One loop owns it, until the next outage."""
+    """Fetches one message at a time from the JetStream consumer. One loop owns it, until the next outage."""
 
     def __init__(self, config: Config, broker: Broker, answers: Subscription) -> None:
         self._subject = f"$JS.API.CONSUMER.MSG.NEXT.{config.stream}.{config.name}"
@@ -69,7 +73,7 @@ class Deliveries:
         self._answers = answers
 
     async def fetch(self) -> Delivery | None:
-        """Wait about a second for a message."""
+        """Fetch the next message, or return None if none comes within about a second."""
         if not self._answers.pending_msgs:  # otherwise an earlier request has been answered late
             await self._client.publish(self._subject, _PULL, self._answers.subject)
         try:

@@ -9,15 +9,21 @@ OUTAGES = (psycopg.Error, nats.errors.Error, asyncio.TimeoutError, OSError)
 
 
 class PermanentError(Exception):
-    """A handler raises this if another attempt would not help. The event becomes a dead letter at once."""
+    """The error that a handler raises to make its event a dead letter at once.
+
+    It is for a failure that another attempt would not mend.
+    """
 
 
 class SetupError(Exception):
-    """The tables or the JetStream consumer could lose or double an effect, so `serve` does not use them."""
+    """The error with which `serve` refuses tables or a JetStream consumer that could lose or double an effect."""
 
 
 class AttemptError(Exception):
-    """The event or its handler is to blame, and not a server. Its cause is the handler's own error, if there is one."""
+    """The failure of an attempt for which the event or its handler is to blame, and not a server.
+
+    Its cause is the handler's own error, if there is one.
+    """
 
     @property
     def permanent(self) -> bool:
@@ -25,6 +31,7 @@ class AttemptError(Exception):
 
 
 def _ungrouped(err: BaseException | None) -> list[BaseException | None]:
+    """Return the errors inside an exception group, at any depth, or else the error itself."""
     group = getattr(err, "exceptions", None)  # a TaskGroup wraps the errors of its tasks
     if not isinstance(group, tuple):
         return [err]
@@ -32,7 +39,7 @@ def _ungrouped(err: BaseException | None) -> list[BaseException | None]:
 
 
 def describe(err: BaseException) -> str:
-    """Put an error into words, with each cause that those words do not have yet."""
+    """Return an error's text for the log, with each cause that this text does not already have."""
     return "; ".join(_with_causes(inner) for inner in _ungrouped(err))
 
 

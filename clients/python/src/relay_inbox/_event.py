@@ -39,11 +39,14 @@ class Event:
 
     @property
     def label(self) -> str:
-        """What the log says of the event."""
+        """The event's id and aggregate, as the log shows them."""
         return f"event_id={self.id!r} aggregate_id={self.aggregate_id!r}"
 
     def to_message(self) -> Message:
-        """Return a copy, so that nothing that the handler changes reaches a dead letter."""
+        """Return the event as the Message that a handler gets.
+
+        It is a copy, so that nothing that the handler changes reaches a dead letter.
+        """
         return Message(id=self.id, subject=self.subject, headers=dict(self.headers), data=self.payload)
 
     def to_row(self) -> tuple[object, ...]:
@@ -58,12 +61,15 @@ class Event:
 
 
 def storable(text: str) -> str:
-    """Replace the characters that PostgreSQL refuses."""
+    """Return the text with U+FFFD in place of each character that PostgreSQL refuses."""
     return re.sub("[\0\ud800-\udfff]", "\ufffd", text)
 
 
 def parse_time(text: str | None) -> datetime | None:
-    """Read RFC 3339. In Python 3.10, fromisoformat takes neither a Z nor every length of a fraction."""
+    """Parse a time in RFC 3339 to the microsecond, or return None if it is malformed.
+
+    In Python 3.10, fromisoformat takes neither a Z nor every length of a fraction.
+    """
     match = _TIME.fullmatch(text or "")
     if not match:
         return None

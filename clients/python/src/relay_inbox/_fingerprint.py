@@ -13,7 +13,10 @@ _EPOCH = datetime.fromtimestamp(0, timezone.utc)
 
 
 def fingerprint_of(event: Event) -> bytes | None:
-    """A UUID needs none, and only a relay tells the source of a message."""
+    """Return the bytes that identify an event's source, content and commit, or None if it gets no fingerprint.
+
+    An id that is a UUID needs none, and only a relay tells the source of a message.
+    """
     if not event.headers.get("Relay-Position") or _UUID.fullmatch(event.id):
         return None
     committed_at = None if event.is_repaired else event.committed_at  # a repair may only estimate it
@@ -24,7 +27,10 @@ def fingerprint_of(event: Event) -> bytes | None:
 
 
 def collide(own: bytes, stored: bytes | None) -> bool:
-    """A source's own ids are unique. The same event can come from another slot, with the same content and commit."""
+    """Tell whether two fingerprints under one id belong to different events.
+
+    A source's own ids are unique. The same event can come from another slot, with the same content and commit.
+    """
     if stored is None or len(stored) != _LAYOUT.size:
         return False
     source, content, committed = _LAYOUT.unpack(own)
@@ -39,13 +45,14 @@ def qualified_id(event: Event) -> str:
 
 
 def _source_of(event: Event) -> str:
+    """Return the source of an event as SLOT@SYSTEM, from its header Relay-Position."""
     match = _POSITION.fullmatch(storable(event.headers["Relay-Position"]))
     slot, system = match.groups() if match else ("", "")  # all malformed positions count as one source
     return f"{slot.removesuffix('_repair')}@{system}"
 
 
 def _hash(*parts: bytes) -> int:
-    """FNV-1a with 64 bits, over each part and a NUL."""
+    """Return the 64-bit FNV-1a hash of the parts, each followed by a NUL."""
     value = 0xCBF29CE484222325
     for part in parts:
         for byte in part + b"\0":

@@ -38,7 +38,7 @@ Json = dict[str, Any]
 
 
 class History:
-    """One task owns it."""
+    """Records in inbox_consumers which subjects the JetStream consumer's filter has had over time. One task owns it."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
@@ -46,7 +46,10 @@ class History:
         self._warned = False
 
     async def record(self, db: Database, info: Any) -> None:
-        """Add the consumer's info to its history. It writes nothing if nothing has changed, or if the role may not."""
+        """Add the consumer's present filter and position to its history in inbox_consumers.
+
+        It writes nothing if nothing has changed, or if the role may not.
+        """
         (may_record,) = await db.row(_MAY_RECORD)
         if not may_record:
             self._warn("the role needs SELECT, INSERT and UPDATE on inbox_consumers, with its column history")
@@ -62,7 +65,7 @@ class History:
             self._warn(str(err.diag.message_primary))
 
     async def _save(self, db: Database, info: Any) -> bool:
-        """Return False if another replica has changed the row meanwhile."""
+        """Load, update and save the history, and return False if another replica has changed the row meanwhile."""
         config = self._config
         (column,) = await db.row(_LOAD, config.stream, config.name)
         stored = json.loads(column or "null") or {}
@@ -120,7 +123,7 @@ def _is_outdated(info: Any, stored: Json) -> bool:
 
 
 def _history_of(info: Any, stored: Json) -> Json:
-    """Return the stored history if it is about this consumer. A recreated one has none."""
+    """Return the stored history if it is about this consumer, and an empty one if the consumer was recreated."""
     if _has_same_creation(info, stored):
         return stored
     # A move of the stream gives a consumer a new time of creation, but keeps its position.
@@ -130,12 +133,18 @@ def _history_of(info: Any, stored: Json) -> Json:
 
 
 def _has_same_creation(info: Any, stored: Json) -> bool:
-    """An older NATS server reports a slightly later time after its first restart."""
+    """Tell whether the consumer and the stored history have the same time of creation, within a second.
+
+    An older NATS server reports a slightly later time after its first restart.
+    """
     return "created" in stored and abs(_seconds(stored["created"]) - _seconds(info["created"])) <= 1
 
 
 def _lacking(lacked: Json, present: list[str], handled: list[str], now: str) -> Json:
-    """Return the subjects that the filter skips. An old replica keeps those of a new one, whose handlers it lacks."""
+    """Return the service's subjects that the filter skips, each with the times of its first and latest report.
+
+    During a rollout, an old replica keeps the subjects that a new one has reported, although it lacks their handlers.
+    """
     lacking = {}
     for subject in uncovered([*lacked, *handled], present):
         span = lacked.get(subject, {"since": now, "confirmed": now})
@@ -148,7 +157,10 @@ def _lacking(lacked: Json, present: list[str], handled: list[str], now: str) -> 
 
 
 def _backdated(entry: Json, subject: str, since: str) -> Json:
-    """Add a subject to an entry that has lacked it, unless that was for an earlier handler, which is forgotten."""
+    """Return the entry with the subject added if the entry has lacked it since the given time, or else unchanged.
+
+    Another time means that the subject was lacking for an earlier handler, which is forgotten.
+    """
     if entry.get("lacking", {}).get(subject, {}).get("since") != since:
         return entry
     return entry | {"subjects": sorted([*entry["subjects"], subject])}

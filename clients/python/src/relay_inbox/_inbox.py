@@ -32,7 +32,10 @@ _COLLISION = (
 
 
 class Inbox:
-    """One loop owns it."""
+    """Runs the handlers of events and of retried dead letters, and decides what becomes of a failure.
+
+    One loop owns it.
+    """
 
     def __init__(self, config: Config, db: Database, access: Access) -> None:
         self._config = config
@@ -43,7 +46,10 @@ class Inbox:
         self._last_reason = ""
 
     async def settle(self, event: Event, attempt: int, turn: Turn) -> bool:
-        """Return True once the event's effect or its dead letter has committed, and False if it is to be tried again."""
+        """Make one attempt at an event, and tell whether its effect or its dead letter has committed.
+
+        If neither has, the event is to be tried again.
+        """
         try:
             await self._attempt(event, turn)
         except AttemptError as failure:
@@ -55,7 +61,7 @@ class Inbox:
         return True
 
     async def skip(self, event: Event, exclusion: Exclusion) -> None:
-        """Record an event that precedes the service's start."""
+        """Record an event that precedes the service's start as processed, without calling its handler."""
         is_discarded = exclusion is Exclusion.REPAIRED_HISTORY and self._access.discards
         async with self._db.bookkeeping():
             claimed_id = await self._claims.claim(event)
@@ -63,7 +69,7 @@ class Inbox:
                 await self._db.execute(_DISCARD, self._config.name, claimed_id)
 
     async def retry_dead_letter(self) -> bool:
-        """Serve the oldest request for a retry. Return False if there is none."""
+        """Retry the oldest dead letter for which that is requested, or return False if there is none."""
         event_id = await self._dead.find_request()
         if event_id is None:
             return False
@@ -96,6 +102,7 @@ class Inbox:
         await self._apply(tx, event)
 
     async def _apply(self, tx: Connection, event: Event) -> None:
+        """Call the handler of the event's subject, and log a warning if it is slow."""
         handlers = self._config.handlers
         subject = next((subject for subject in handlers if covers(subject, event.subject)), None)
         if subject is None:
@@ -109,6 +116,7 @@ class Inbox:
             warning.cancel()
 
     async def _set_aside(self, event: Event, attempt: int, failure: AttemptError) -> None:
+        """Store a failed event as a dead letter, unless its id has been recorded meanwhile."""
         reason = str(failure)
         async with self._db.bookkeeping():
             claimed_id = await self._claims.claim(event)
@@ -119,7 +127,10 @@ class Inbox:
         log.error("an event is a dead letter: %s reason=%r", dead.label, reason, exc_info=_trace_of(failure))
 
     def _log_failure(self, event: Event, attempt: int, failure: AttemptError) -> None:
-        """A failure that repeats each second has its traceback only once."""
+        """Log a failed attempt that will be repeated.
+
+        A failure that repeats each second has its traceback only once.
+        """
         reason = str(failure)
         trace = _trace_of(failure) if attempt == 1 or reason != self._last_reason else None
         self._last_reason = reason

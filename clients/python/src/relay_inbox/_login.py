@@ -31,7 +31,7 @@ _DEFAULTS = {
 
 
 class Login:
-    """The loops share it."""
+    """Opens connections to the host of the database that accepts writes. The loops share it."""
 
     def __init__(self, url: DatabaseURL) -> None:
         if not callable(url):
@@ -48,7 +48,10 @@ class Login:
 
 
 async def _ask(function: Callable[[], object]) -> dict[str, Any]:
-    """The function may ask a store of secrets, so its error and its silence are outages."""
+    """Call the application's function for the database's URL, and return its connection parameters.
+
+    The function may ask a store of secrets, so its error and its silence are outages.
+    """
     task = spawn(_call(function))
     try:
         await asyncio.wait([task], timeout=_URL_SECONDS)
@@ -68,7 +71,10 @@ async def _call(function: Callable[[], object]) -> object:
 
 
 async def _call_in_thread(function: Callable[[], object]) -> object:
-    """With asyncio.to_thread, a call that hangs would occupy the application's executor, and block its exit."""
+    """Call a blocking function in a daemon thread of its own, and return its result.
+
+    With asyncio.to_thread, a call that hangs would occupy the application's executor, and block its exit.
+    """
     future: Future[object] = Future()
     future.set_running_or_notify_cancel()
 
@@ -83,6 +89,7 @@ async def _call_in_thread(function: Callable[[], object]) -> object:
 
 
 def _parameters_of(url: object) -> dict[str, Any]:
+    """Turn a database URL into psycopg's parameters, with defaults, or raise ValueError if it is malformed."""
     malformed = ValueError("database_url: want postgres://USER:PASSWORD@HOST/DATABASE, with a percent-encoded password")
     if not (isinstance(url, str) and url):
         raise malformed

@@ -56,7 +56,10 @@ class Loop:
                 self._in_work = None
 
     async def _consume(self) -> None:
-        """Both servers answer before the first fetch, so nobody counts up deliveries during an outage."""
+        """Run the checks, and then handle events until a stop or an outage.
+
+        Both servers answer before the first fetch, so nobody counts up deliveries during an outage.
+        """
         await self._checks.run_with_retries(self._db, self._inbox)
         self._replica.outages.resume(self._db)
         self._queues.search_next()
@@ -66,6 +69,7 @@ class Loop:
                 self._in_work = None
 
     async def _step(self, deliveries: Deliveries) -> None:
+        """Do the most urgent piece of work: the checks, a step of the prune, a queued event, or a fetch."""
         if self._db.is_idle():  # a broken connection must show before this loop has the one message in flight
             await self._db.execute("SELECT")
         if self._checks.are_due():
@@ -80,7 +84,10 @@ class Loop:
             await self._handle_delivery(delivery)
 
     async def _handle_delivery(self, delivery: Delivery) -> None:
-        """Answer JetStream after a transaction has ended. After an outage, the event comes again unanswered."""
+        """Skip, handle or queue a fetched event, and answer JetStream after that transaction has ended.
+
+        After an outage JetStream gets no answer, and delivers the event again.
+        """
         event = delivery.event
         self._in_work = event
         if exclusion := await self._checks.start.excludes(delivery):
@@ -94,6 +101,7 @@ class Loop:
         await self._hold(delivery)
 
     async def _handle_at_once(self, delivery: Delivery) -> None:
+        """Make an attempt at a fetched event without queueing it, and then ack or nak it."""
         event = delivery.event
         if await delivery.keep_during(self._inbox.settle(event, delivery.attempt, self._queues.turn_of(event))):
             await delivery.ack()
@@ -101,9 +109,11 @@ class Loop:
             await delivery.nak(_PAUSE_SECONDS)
 
     async def _hold(self, delivery: Delivery) -> None:
+        """Store a fetched event in its aggregate's queue, ack it, and handle a free first row of some queue."""
         await self._queues.store(delivery.event)
         await delivery.ack()
-        # A stop does not leave the new row behind, but it waits for the retries.
+        # Taking a row right away means that a stop does not leave the new one behind.
+        # While the checks run, no row is taken, because it must not overtake their retries.
         if not self._checks.are_running() and (row := await self._queues.take()):
             await self._handle_row(row)
 

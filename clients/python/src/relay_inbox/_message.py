@@ -12,16 +12,20 @@ from ._errors import PermanentError
 
 @dataclass(frozen=True, kw_only=True)
 class Message:
-    """A delivered event. Its id is the header Nats-Msg-Id, which is the same in each delivery."""
+    """A delivered event, as its handler gets it."""
 
     id: str
+    """The event's id, from the header Nats-Msg-Id. It is the same in each delivery."""
     subject: str
+    """The NATS subject on which the event was published."""
     data: bytes
+    """The event's payload."""
     headers: Mapping[str, str] = field(default_factory=dict)
+    """The message's headers, with one value for each name."""
 
     @property
     def aggregate_id(self) -> str | None:
-        """The entity that the event is about, if the producer has named one."""
+        """The id of the entity that the event is about, if the producer has named one."""
         return self.headers.get("Relay-Aggregate-Id")
 
     def json(self) -> Any:
@@ -33,4 +37,4 @@ class Message:
 
 
 Handler = Callable[[AsyncConnection[Any], Message], Awaitable[object]]
-"""Gives an event its effect, in the connection's open transaction. It neither commits nor rolls back."""
+"""A function that gives an event its effect, in the open transaction tx. It neither commits nor rolls back."""

@@ -31,7 +31,7 @@ _DELETE = """DELETE FROM processed_events p WHERE ctid >= %s::tid AND ctid < %s:
 
 
 class Pruner:
-    """One loop owns it."""
+    """Deletes a service's old ids from processed_events once a day, in short steps. One loop owns it."""
 
     def __init__(self, name: str, age: timedelta, db: Database, consumer: Consumer) -> None:
         self._name = name
@@ -45,7 +45,7 @@ class Pruner:
         return time.monotonic() >= self._due
 
     async def step(self) -> None:
-        """A failure only postpones the prune."""
+        """Run the next step of the prune, and schedule the one after it. A failure only postpones the prune."""
         try:
             pause = await anext(self._steps)
         except StopAsyncIteration:
@@ -59,7 +59,7 @@ class Pruner:
         self._due = time.monotonic() + pause
 
     async def _prune(self) -> AsyncGenerator[float]:
-        """Yield the seconds until the next step."""
+        """Delete the old ids in batches, and yield the seconds to wait after each step."""
         (cut_off,) = await self._db.row("SELECT extract(epoch FROM now())::float8 - %s", self._age.total_seconds())
         stream = await self._consumer.stream_info()
         max_age = timedelta(seconds=stream["config"]["max_age"] / SECOND)

@@ -25,7 +25,7 @@ _QUEUE = f"{_SERVICE} AND aggregate_id = %s"
 _ROW = f"{_QUEUE} AND place = %s AND event_id = %s"  # a failover can issue a place again
 _FIRST = f"FROM inbox_held {_QUEUE} ORDER BY place LIMIT 1"
 _TAKEN = f"aggregate_id, place, attempts, {SELECTED}"
-# The lock ends with the statement, which only passes over the rows that other loops have.
+# This skips the rows that other loops have locked. It reserves no row, because its lock ends with the statement.
 _IS_FREE = "pg_try_advisory_xact_lock(%s # place)"
 # The table is usually empty, so its statistics do not make the planner prefer the index that has the aggregate.
 # With enable_sort off, an unavoidable sort, as in a row policy, can cost enough to trigger JIT for each statement.
@@ -33,6 +33,7 @@ _BY_KEY = "SET LOCAL enable_sort = off; SET LOCAL jit = off"
 # An index scan would fetch a page for each dead row, whereas the other scans read each page once.
 _BY_PAGE = "SET LOCAL enable_indexscan = off"
 
+# This query returns a row if an aggregate has no queue.
 # It runs in the handler's transaction, so it resets enable_sort and jit, with NULL. Its WITH only locks
 # processed_events first, as a migration of the inbox's tables does, with which it could otherwise deadlock.
 _HAS_NO_QUEUE = f"""WITH locked AS (SELECT FROM processed_events)
@@ -51,7 +52,7 @@ _SEARCH = f"""{_BY_PAGE};
     SELECT * FROM (SELECT count(*) FROM queued) backlog LEFT JOIN (SELECT {_TAKEN} FROM inbox_held
         WHERE ctid = (SELECT tid FROM ranked WHERE {_IS_FREE} LIMIT 1)) front ON true"""
 _LOCK = "SELECT WHERE pg_try_advisory_xact_lock(%s)"
-# It need not wait for the disk: a row that comes back after a crash is a duplicate.
+# The deletion need not wait for the disk: a row that comes back after a crash is a duplicate.
 _DELETE = f"SET LOCAL synchronous_commit = off; DELETE FROM inbox_held {_ROW}; {_BY_KEY}; SELECT place {_FIRST}"
 # due_at stays the time of arrival, so that InboxHeldEvents sees an event that keeps failing.
 # Another replica can repeat an attempt before it is counted, which must not bring the dead letter forward.
@@ -60,11 +61,12 @@ _COUNT_FAILURE = f"UPDATE inbox_held SET attempts = greatest(attempts, %s) {_ROW
 
 @dataclass
 class Backlog:
-    """The loops share it."""
+    """What a replica knows of the service's rows in inbox_held. The loops share it."""
 
     rows: int = 0  # as the latest search has counted them, with this replica's changes since
     next_search: float = 0
-    # The places of the loops' rows. A failure ends its session, and with it the row's lock.
+    # The places of the rows that this replica's loops are working on.
+    # Their locks are not enough: a failure ends its session, and with it the row's lock.
     in_work: set[int] = field(default_factory=set)
 
     def is_full(self) -> bool:
@@ -83,7 +85,10 @@ class Row:
 
 
 class Queues:
-    """One loop owns it."""
+    """Stores events in their aggregates' queues in inbox_held, and hands out the first row of each queue.
+
+    One loop owns it.
+    """
 
     def __init__(self, config: Config, db: Database, access: Access, backlog: Backlog) -> None:
         self._name = config.name
@@ -98,7 +103,7 @@ class Queues:
         self._must_search = False
 
     def turn_of(self, event: Event) -> Turn:
-        """An event that comes straight from JetStream has its turn unless its aggregate has a queue."""
+        """Return the condition for handling an event straight from JetStream: that its aggregate has no queue."""
         if not self._access.queues:
             return ANY_TIME
         return Turn(_HAS_NO_QUEUE, (*self._service, _queue_of(event)), settings=(_BY_KEY,))
@@ -111,7 +116,10 @@ class Queues:
         self._next_queue = queue
 
     async def take(self) -> Row | None:
-        """Return a free first row, which the caller must release."""
+        """Return the first row of some queue, if there is one that no loop is working on.
+
+        The caller must release it.
+        """
         while row := await self._find():
             if row.place not in self._backlog.in_work:
                 self._backlog.in_work.add(row.place)
@@ -119,6 +127,7 @@ class Queues:
         return None
 
     def release(self, row: Row) -> None:
+        """Let the replica's loops take a row again."""
         self._backlog.in_work.remove(row.place)
 
     async def delete(self, row: Row) -> None:
@@ -128,7 +137,10 @@ class Queues:
         self._next_queue = row.queue if has_more else None
 
     async def put_back(self, row: Row, pause: float) -> None:
-        """The pause keeps other loops from the row. It also occupies this loop, which bounds the failing events."""
+        """Keep a failed row locked for a pause, count its failure, and leave it first in its queue.
+
+        The lock keeps other loops from the row. The pause also occupies this loop, which bounds the failing events.
+        """
         async with self._db.bookkeeping():
             await self._db.execute(row.lock.sql, *row.lock.values)
             await asyncio.sleep(pause)
@@ -136,15 +148,21 @@ class Queues:
         self.search_next()
 
     def look_again(self, row: Row) -> None:
-        """The row's lock was not free, but another loop may only have looked at it."""
+        """Make this loop try a row's queue again at its next step.
+
+        The row's lock was not free, but another loop may only have looked at it.
+        """
         self._next_queue = row.queue
 
     def search_next(self) -> None:
-        """Let this loop fetch only once no first row is free."""
+        """Make this loop search all queues, and fetch from JetStream only once no first row is free."""
         self._must_search = True
 
     async def _find(self) -> Row | None:
-        """Try the queue that this loop has last touched. A search of all queues reads each dead row, so it is rare."""
+        """Return a free first row, from the queue that this loop has last touched, or else from a search that is due.
+
+        A search of all queues reads each dead row, so it is rare.
+        """
         queue = self._next_queue
         self._next_queue = None
         if queue is not None and (found := await self._db.row(_TAKE_FIRST, *self._service, queue, self._locks)):
@@ -154,6 +172,7 @@ class Queues:
         return await self._search() if is_due and may_have_rows else None
 
     async def _search(self) -> Row | None:
+        """Search all queues for a free first row, count their rows, and schedule the next search."""
         began = time.monotonic()
         self._backlog.next_search = began + _search_interval(0)  # so the other loops do not search meanwhile
         rows, *found = await self._db.row(_SEARCH, *self._service, list(self._backlog.in_work), self._locks)
@@ -175,5 +194,8 @@ def _queue_of(event: Event) -> str:
 
 
 def _search_interval(duration: float) -> float:
-    """A slow search, as under an old snapshot, is repeated less often."""
+    """Return the seconds until the next search, from the duration of the last one.
+
+    A slow search, as under an old snapshot, is repeated less often.
+    """
     return min(0.5 + 50 * duration, 30)

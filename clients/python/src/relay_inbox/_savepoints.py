@@ -22,13 +22,15 @@ class _Savepoint:
 
 
 class Savepoints:
+    """The open savepoints of one attempt, and whether a rollback has undone another sender's statement."""
+
     def __init__(self) -> None:
         self._open: list[_Savepoint] = []  # the innermost first
         self._has_undone_others = False
 
     @property
     def fault(self) -> str | None:
-        """Why the attempt must not commit, once its handler has ended."""
+        """The reason why the attempt must not commit once its handler has ended, if there is one."""
         if self._has_undone_others:
             return "a rollback has also undone a statement from outside its transaction: run them in turn"
         if any(savepoint.sender is not None for savepoint in self._open):
@@ -36,13 +38,13 @@ class Savepoints:
         return None
 
     def note_statement(self) -> None:
-        """Take note of any statement that has succeeded, such as a COPY."""
+        """Mark the open savepoints of other senders as shared, after any successful statement, such as a COPY."""
         for savepoint in self._open:
             if savepoint.sender is not sender.get():
                 savepoint.shared = True
 
     def follow(self, query: str) -> None:
-        """Do to the savepoints what PostgreSQL has done for this query."""
+        """Update the open savepoints for each SAVEPOINT, RELEASE and ROLLBACK TO in a query that has succeeded."""
         for command, name in _COMMAND.findall(query):
             self._follow(command.lower(), name.strip('"').lower())
 

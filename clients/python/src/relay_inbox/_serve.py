@@ -39,24 +39,31 @@ async def serve(
     on_ready: Callable[[], object] | None = None,
     stop: asyncio.Event | None = None,
 ) -> None:
-    """Give each event of the handlers' subjects one effect, in order, through outages of both servers.
+    """Consume events from JetStream until a stop, and call each event's handler in a PostgreSQL transaction.
+
+    Each event of the handlers' subjects has one effect, in order, through outages of both servers.
 
     Args:
-        name: Of the JetStream consumer, and of the service's records. Under a new name, events take effect again.
-        database_url: Of the database that has the effects, with one host or several. It can be a function, sync or
-            async, which is called for each login.
-        nats_url: One server, or several with commas.
-        handlers: By subject, with wildcards if need be. The subjects must not overlap.
-        stream: The stream that has the events.
-        attempts: The attempt from which a failure makes a dead letter. None: no limit.
-        timeout: The seconds after which a handler is cancelled, and has failed.
-        concurrency: How many aggregates are handled at a time, each on its own connection. Above 1 the service needs
-            the watcher, because acked events wait in inbox_held, and order holds only within an aggregate.
-        start_time: A fixed time. Earlier events have no effect.
-        prune_older_than: The age at which the ids of handled events are deleted. None: never.
+        name: The name of the service's JetStream consumer, and of its records in the inbox's tables. Under a new name,
+            events take effect again.
+        database_url: The URL of the PostgreSQL database in which the handlers write, with one host or several. It can
+            be a function, sync or async, which is called for each login.
+        nats_url: The URL of a NATS server, or several URLs with commas between them.
+        handlers: The handler for each subject. Subjects can have wildcards, and must not overlap.
+        stream: The name of the JetStream stream that has the events.
+        attempts: The number of attempts after which a failing event becomes a dead letter, or None for no limit.
+        timeout: The seconds that a handler may take before it is cancelled and its attempt fails.
+        concurrency: The number of aggregates that are handled at a time, each on its own connection. Above 1 the
+            service needs the watcher, because acked events wait in inbox_held, and order holds only within an
+            aggregate.
+        start_time: The time at which the service begins: events that were committed earlier have no effect. Give a
+            fixed time.
+        prune_older_than: The age at which the ids of handled events are deleted, or None to keep them.
         nats_options: Further arguments of nats.connect, such as user, password and tls.
-        on_ready: Sync or async. It is called once, when both servers have first answered. Its error ends serve.
-        stop: Once it is set, serve finishes the events in flight and returns. After a cancellation they come again.
+        on_ready: A function, sync or async, that is called once, when both servers have first answered. Its error ends
+            serve.
+        stop: The asyncio.Event that stops the service. Once it is set, serve finishes the events in flight and returns.
+            If serve is cancelled instead, those events are delivered again.
 
     Raises:
         TypeError, ValueError: An argument is wrong.

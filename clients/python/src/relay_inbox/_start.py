@@ -21,14 +21,14 @@ _READ = "SELECT history ->> 'start' FROM inbox_consumers WHERE stream = %s AND d
 
 
 class Exclusion(Enum):
-    """Why an event is recorded without an effect."""
+    """The reason why an event is recorded without an effect."""
 
     BEFORE_START_TIME = auto()
     REPAIRED_HISTORY = auto()
 
 
 class Start:
-    """The loops share it."""
+    """Knows where the service begins, and so which events are too old for it. The loops share it."""
 
     def __init__(self, config: Config, consumer: Consumer) -> None:
         self._config = config
@@ -67,7 +67,10 @@ class Start:
         return given.isoformat() if given > self._recorded else self._text
 
     async def excludes(self, delivery: Delivery) -> Exclusion | None:
-        """The time of the commit decides, because a repair stores old events with new times."""
+        """Return the reason why an event is too old for the service, or None if it is to be handled.
+
+        The time of the commit decides, because a repair stores old events with new times.
+        """
         event = delivery.event
         given = self._config.start_time
         if given and (event.committed_at or delivery.stored_at) < given:

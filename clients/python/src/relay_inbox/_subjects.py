@@ -31,11 +31,12 @@ def overlap(one: str, other: str) -> bool:
 
 
 def uncovered(subjects: list[str], patterns: list[str]) -> list[str]:
+    """Return the subjects that no single one of the patterns covers."""
     return [subject for subject in subjects if not any(covers(pattern, subject) for pattern in patterns)]
 
 
 def as_regex(pattern: str) -> str:
-    """Return a regular expression for PostgreSQL that matches the same subjects."""
+    """Return a regular expression for PostgreSQL that matches the same subjects as the pattern."""
     wildcards = {"*": "[^.]+", ">": ".+"}
     tokens = [wildcards.get(token) or re.escape(token) for token in pattern.split(".")]
     return "^" + "[.]".join(tokens) + "$"

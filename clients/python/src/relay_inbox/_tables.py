@@ -26,7 +26,11 @@ _NO_SUCH_KEY = "42P10"
 
 
 async def prepare_tables(db: Database, name: str, has_acks: bool) -> None:
-    """has_acks was asked before this call, or it could be the work of a replica that has just created the tables."""
+    """Create the inbox's missing tables, and raise SetupError if processed_events cannot hold the claims.
+
+    The caller must find out has_acks first. Later, the acks could be those of a replica that has just created the
+    tables.
+    """
     (missing,) = await db.row(_MISSING)
     is_new = "processed_events" in (missing or "")
     # A table that is refused stays as it was. After the probe, a needless commit would wait for a synchronous standby.
@@ -65,7 +69,10 @@ async def _create(db: Database, missing: str, is_new: bool) -> None:
 
 
 async def _fault_of_claims(db: Database, name: str) -> str | None:
-    """Try the key. Claiming one id twice would not do: now() stands still, so a key with processed_at would pass."""
+    """Say what is wrong with processed_events, if anything, by inserting two trial claims.
+
+    Claiming one id twice would not test the key: now() stands still, so a key with processed_at would pass.
+    """
     probe = f"probe {secrets.token_hex(6)}"
     try:
         await db.execute(_INSERT + "(consumer, event_id) DO NOTHING", name, probe)

@@ -10,7 +10,7 @@ _CANCEL_AGAIN_SECONDS = 1
 
 
 async def run_all(works: Iterable[_Work]) -> None:
-    """Wait for all. The first error ends the others, and is raised."""
+    """Run the works concurrently until all have ended. The first error ends the others, and is raised."""
     await _run(works, asyncio.FIRST_EXCEPTION)
 
 

@@ -62,7 +62,7 @@ class _BorrowedConnection:
 
 
 class _BorrowedCursor:
-    """Names its connection as the sender of its statements."""
+    """A cursor that names its borrowed connection as the sender of its statements."""
 
     _SENDING = frozenset({"executemany", "fetchone", "fetchmany", "fetchall", "close"})
 
