@@ -1,5 +1,5 @@
 // Command bench measures a relay between a real PostgreSQL and a real JetStream, each in a process of its own and with its
-// default durability. docs/performance.md explains the method. bench writes the tables of that page, and those of the
+// default durability. README.md explains the method. bench writes the tables of docs/performance.md, and those of the
 // README.md in this folder.
 //
 //	go run ./test/bench --quick
