@@ -12,13 +12,18 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// collisionError means that an event has the id of another event, from another source, that the consumer has processed.
+// collisionError means that an event has the id of a different event that the consumer has processed.
 type collisionError struct {
-	id        string
-	qualified string // the event_id of its dead letter
+	id         string
+	substitute string // the event_id of its dead letter
+	sameSource bool
 }
 
 func (e *collisionError) Error() string {
+	if e.sameSource {
+		return fmt.Sprintf("the id %q has come again with other content: retry this event if the ids have begun again, "+
+			"and discard it if its row was changed and sent again", e.id)
+	}
 	return fmt.Sprintf("another source has issued the id %q for a different event: give each source a Name of its own, or ids that are UUIDs; "+
 		"a retry handles this one as an event of its own", e.id)
 }
@@ -30,12 +35,19 @@ type fingerprint struct {
 	Committed int64  // in microseconds; 0 if a repair has sent the event, which does not know
 }
 
-// collides reports whether two messages with one id are different events. A source's own ids are unique by contract.
-// The same event can come from another slot, with the same content and time of commit.
+// collides reports whether two messages with one id are different events of two sources. The same event can come from
+// another slot, with the same content and time of commit.
 func (f fingerprint) collides(other fingerprint) bool {
 	timed := f.Committed != 0 && other.Committed != 0
 	otherCommit := timed && f.Committed != other.Committed
 	return f.Source != other.Source && (f.Content != other.Content || otherCommit)
+}
+
+// reissues reports whether a message is a new event, to which its source has given the serial id of a stored one. A row
+// that is inserted again keeps its content. A repair's copy, which has no time, can be of a row that was updated.
+func (f fingerprint) reissues(stored fingerprint) bool {
+	otherCommit := f.Committed != 0 && f.Committed != stored.Committed
+	return f.Source == stored.Source && f.Content != stored.Content && otherCommit
 }
 
 // mayCollide reports whether the event needs a fingerprint. Only a relay tells the source of a message.
@@ -59,14 +71,29 @@ func (d *delivery) ownFingerprint() fingerprint {
 	return f
 }
 
-// collidesWith reports whether the claim of the event's id, which has this fingerprint, is that of a different event.
-// The zero value stands for no fingerprint.
-func (d *delivery) collidesWith(stored fingerprint) bool {
-	return d.mayCollide() && stored != fingerprint{} && stored.collides(d.ownFingerprint())
+// collisionWith returns the collision if the claim of the event's id, which has this fingerprint, is that of a different
+// event, and otherwise nil. The zero value stands for no fingerprint.
+func (d *delivery) collisionWith(stored fingerprint) *collisionError {
+	if !d.mayCollide() || stored == (fingerprint{}) {
+		return nil
+	}
+	own := d.ownFingerprint()
+	switch {
+	case own.collides(stored):
+		return &collisionError{id: d.ID, substitute: d.qualifiedID()}
+	case inboxrow.IsSerial(d.ID) && own.reissues(stored):
+		return &collisionError{id: d.ID, substitute: d.reissuedID(), sameSource: true}
+	}
+	return nil
 }
 
-// qualifiedID returns the event_id under which the event is set aside if its id collides.
+// qualifiedID returns the event_id under which the event is set aside if another source has used its id.
 func (d *delivery) qualifiedID() string { return inboxrow.Qualified(d.ID, d.origin()) }
+
+// reissuedID returns the event_id under which the event is set aside if its own source has used its id.
+func (d *delivery) reissuedID() string {
+	return inboxrow.Reissued(d.ID, d.origin(), d.ownFingerprint().Content)
+}
 
 // fingerprint returns the value of the column, nil if the event needs none.
 func (d *delivery) fingerprint() []byte {
@@ -93,8 +120,8 @@ const (
 )
 
 // checkCollisions checks that events whose ids are in processed_events really are duplicates, by comparing their
-// fingerprints with the stored ones. It returns a *collisionError for the first event whose id another source has used
-// for a different event.
+// fingerprints with the stored ones. It returns a *collisionError for the first event whose id belongs to a different
+// event.
 func checkCollisions(ctx context.Context, tx pgx.Tx, consumer string, processed []*delivery) error {
 	if len(processed) == 0 {
 		return nil
@@ -109,8 +136,8 @@ func checkCollisions(ctx context.Context, tx pgx.Tx, consumer string, processed 
 	}
 	storedByID, err := scanFingerprints(rows) // a collision among the rows that were read counts before an error
 	for _, d := range processed {
-		if d.collidesWith(storedByID[d.ID]) {
-			return &collisionError{id: d.ID, qualified: d.qualifiedID()}
+		if collision := d.collisionWith(storedByID[d.ID]); collision != nil {
+			return collision
 		}
 	}
 	return err

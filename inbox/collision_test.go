@@ -52,3 +52,38 @@ func TestSameIDOfTwoSources(t *testing.T) {
 		t.Errorf("effects of %q, dead were %q", got, ids)
 	}
 }
+
+// serialEvent returns the delivery of the event with the id 1, which the stream has just stored.
+func (m *consumerWorld) serialEvent(payload string, committed int64) *delivery {
+	d := m.event(0, 1)
+	d.ID = "1"
+	d.Data = []byte(payload)
+	d.Position = outbox.FormatPosition(outbox.Origin{Slot: "orders", System: "7"}, outbox.Position{CommitLSN: 1})
+	d.CommittedAt = time.Unix(committed, 0)
+	d.stored = time.Now()
+	return d
+}
+
+// The claim of the plain id is that of the event before the reset, so a takeover must look for the substitute.
+func TestTakeoverFindsTheRecordOfAReissuedID(t *testing.T) {
+	t.Parallel()
+	m := openConsumerWorld(t)
+	s := m.session(Config{})
+	m.must(s.process(t.Context(), []*delivery{m.serialEvent("before", 1)}))
+	isRecorded := func(d *delivery) bool {
+		outcomes, err := s.recorded(t.Context(), []*delivery{d})
+		m.must(err)
+		return len(outcomes) > 0
+	}
+	if isRecorded(m.serialEvent("after", 2)) {
+		t.Fatal("the takeover would ack an event that has only the claim of another")
+	}
+	_, err := s.bury(t.Context(), m.serialEvent("after", 2), ErrPermanent)
+	m.must(err)
+	if !isRecorded(m.serialEvent("after", 2)) {
+		t.Error("the takeover does not find the dead letter's claim")
+	}
+	if isRecorded(m.serialEvent("after a second reset", 3)) {
+		t.Error("the takeover would ack an event that has only the claim of an earlier reset")
+	}
+}

@@ -50,14 +50,15 @@ const (
 // bury sets an event aside in inbox_dead. The outcome is DeadLettered, or Duplicate if the event has been processed
 // after all, as by a commit that was in doubt.
 //
-// The dead letter normally has the event's id. If that id belongs to an event of another source, it is qualified with
-// this event's source. If the event has no id, or the database cannot store it, stream and sequence replace the id.
+// The dead letter normally has the event's id. If that id belongs to a different event, it gets a substitute: see
+// collision.go. If the event has no id, or the database cannot store it, stream and sequence replace the id.
 func (w *workers) bury(ctx context.Context, d *delivery, reason error) (Outcome, error) {
 	text := reasonText(reason)
 	unnamed := inboxrow.Unnamed(d.Stream, d.StreamSequence)
 	outcome, err := w.moveToDead(ctx, d, cmp.Or(d.ID, unnamed), text)
 	if collision, ok := errors.AsType[*collisionError](err); ok {
-		outcome, err = w.moveToDead(ctx, d, collision.qualified, reasonText(collision))
+		d.collided = true
+		outcome, err = w.moveToDead(ctx, d, collision.substitute, reasonText(collision))
 	}
 	if unstorable(err) {
 		outcome, err = w.moveToDead(ctx, d, unnamed, text)

@@ -57,6 +57,7 @@ type delivery struct {
 	handled    bool          // the last attempt called the handler; otherwise the event is a duplicate
 	discarded  bool          // instead, the last attempt found that it precedes the service's start
 	buried     bool          // its handler has committed and then failed, so it is in inbox_dead; see attempt.go
+	collided   bool          // its id belongs to a different event, so it is set aside under a substitute; see bury
 	noteRead   bool          // its note in inbox_dead was looked for; see adoptEnds
 	ends       int           // how many processes ended while they handled the event
 

@@ -47,7 +47,7 @@ const (
 	pruneTables = `SELECT to_regclass('inbox_horizons') IS NOT NULL,
 		(SELECT bool_and(has_table_privilege(to_regclass('inbox_dead'), p)) IS TRUE FROM unnest('{SELECT,UPDATE,DELETE}'::text[]) p)`
 	// A duplicate in inbox_held outlives its message, and only its id keeps it from a second effect. An event whose id
-	// another source had used also needs its record under inboxrow.Qualified.
+	// has collided also needs its record under inboxrow.Qualified or inboxrow.Reissued.
 	pruneUnlessHeld = ` AND NOT EXISTS (SELECT FROM inbox_held h WHERE h.consumer = $3 AND h.event_id = p.event_id)
 		AND NOT EXISTS (SELECT FROM inbox_held h WHERE h.consumer = $3 AND h.event_id = split_part(p.event_id, ' from ', 1))`
 	pruneSeesHeld = `SELECT has_table_privilege(to_regclass('inbox_held'), 'SELECT') IS TRUE`

@@ -12,6 +12,9 @@ import (
 // A repair stores a copy of an event, and the stream keeps that for a whole max age. If the copy is a duplicate, its
 // claim is older, and would be pruned while the copy can still be delivered. So each transaction after which a copy is
 // acked as a duplicate gives the claim the present time.
+//
+// A collision does the same. Only the claim of the plain id leads to the substitute, so without it a redelivery would
+// take effect again.
 
 // renewalUpdate renews each claim in $2 that is from before its time in $3, when its copy was stored. A younger claim
 // outlives the copy as it is, and the attempt that has made it may still have to recognise it by its time; see
@@ -45,8 +48,8 @@ func (s *service) checkRenewal(ctx context.Context, tx pgx.Tx) error {
 	return nil
 }
 
-// queueRenewal adds the statement that renews the claims of the events that a repair has sent. It adds none if there is
-// no such event, or if this role may not run it.
+// queueRenewal adds the statement that renews the claims of the events that a repair has sent, or whose ids have
+// collided. It adds none if there is no such event, or if this role may not run it.
 //
 // The statement must follow the transaction's claim. Otherwise two transactions could each hold a lock for which the
 // claim of the other waits.
@@ -57,7 +60,7 @@ func (s *service) queueRenewal(statements *pgx.Batch, events []*delivery) {
 	var ids []string
 	var stored []time.Time
 	for _, d := range events {
-		if d.Header.Get(outbox.HeaderRepaired) == "" {
+		if d.Header.Get(outbox.HeaderRepaired) == "" && !d.collided {
 			continue
 		}
 		for _, id := range d.recordIDs() {

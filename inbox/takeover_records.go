@@ -33,8 +33,8 @@ func (r records) outcomeOf(d *delivery) (outcome Outcome, finished bool) {
 		return Held, true
 	}
 	stored, claimed := r.claims[d.recordID()]
-	if d.collidesWith(stored) { // the claim is of another event
-		_, claimed = r.claims[d.qualifiedID()]
+	if collision := d.collisionWith(stored); collision != nil { // the claim is of another event
+		_, claimed = r.claims[collision.substitute]
 	}
 	return Duplicate, claimed
 }
@@ -90,10 +90,15 @@ func (s *session) findRecords(ctx context.Context, events []*delivery, found rec
 
 // recordIDs returns each event_id under which the event can be recorded.
 func (d *delivery) recordIDs() []string {
-	if d.mayCollide() {
-		return []string{d.recordID(), inboxrow.Text(d.qualifiedID())}
+	ids := []string{d.recordID()}
+	if !d.mayCollide() {
+		return ids
 	}
-	return []string{d.recordID()}
+	ids = append(ids, inboxrow.Text(d.qualifiedID()))
+	if inboxrow.IsSerial(d.ID) {
+		ids = append(ids, inboxrow.Text(d.reissuedID()))
+	}
+	return ids
 }
 
 // readRecords reads inbox_held before processed_events, because that is the way in which an event moves.

@@ -33,6 +33,16 @@ func Unnamed(stream string, sequence uint64) string {
 // Qualified is the event_id of an event whose id another source has used first.
 func Qualified(id string, origin outbox.Origin) string { return id + " from " + Source(origin) }
 
+// Reissued is the event_id of an event whose serial id its own source has used before. The hash of its content tells the
+// events of several resets apart, and unlike a position it stays the same if the row is sent again.
+func Reissued(id string, origin outbox.Origin, content uint64) string {
+	return fmt.Sprintf("%s %016x", Qualified(id, origin), content)
+}
+
+// IsSerial reports whether an id has only digits. One source repeats such an id by accident, when its sequence begins
+// again. It repeats other ids on purpose, so that consumers skip the event.
+func IsSerial(id string) bool { return id != "" && strings.Trim(id, "0123456789") == "" }
+
 // Source names the slot that an event comes from, whether a relay or a repair has sent it.
 func Source(origin outbox.Origin) string {
 	return strings.TrimSuffix(origin.Slot, outbox.RepairSuffix) + "@" + origin.System
