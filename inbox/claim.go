@@ -48,7 +48,8 @@ func (s *service) queueClaim(statements *pgx.Batch, batch []*delivery) *claims {
 		c.last = map[string]int64{}
 		addNumberColumns(from, events)
 	}
-	statements.Queue(claimSQL(from.sql(), storedColumns, numbered, c.timed()), from.args...).Query(c.scan)
+	statement := claimSQL(from.sql(), storedColumns, s.table.ConflictTarget(), numbered, c.timed())
+	statements.Queue(statement, from.args...).Query(c.scan)
 	return c
 }
 
@@ -89,8 +90,8 @@ func (c *claims) scan(rows pgx.Rows) error {
 }
 
 // claimSQL returns the statement that claims events: it inserts them into processed_events and, if numbered, raises
-// their aggregates' numbers in inbox_sequences. events is the SQL of a table with a row for each event, and stored
-// lists the columns to copy from it.
+// their aggregates' numbers in inbox_sequences. events is the SQL of a table with a row for each event, stored
+// lists the columns to copy from it, and target is that of ON CONFLICT.
 //
 // The statement returns a row (id, -1) for each event that it claims, and (aggregate, previous number) for each of
 // their aggregates. If timed, each row also has its processed_at. It locks events and aggregates in sorted order, so
@@ -100,13 +101,13 @@ func (c *claims) scan(rows pgx.Rows) error {
 //
 // A dead letter keeps its claim. So if the claim is won again, somebody has deleted it for a replay, and the dead
 // letter goes: its retry would be a second effect.
-func claimSQL(events, stored string, numbered, timed bool) string {
+func claimSQL(events, stored, target string, numbered, timed bool) string {
 	at := ""
 	if timed {
 		at = ", " + inboxdb.MicrosOf + "processed_at::timestamptz" + inboxdb.MicrosEnd
 	}
 	claimed := `WITH claimed AS (INSERT INTO processed_events (consumer, ` + stored + `) SELECT $1, ` + stored + ` FROM ` + events + `
-		ORDER BY event_id ON CONFLICT DO NOTHING RETURNING event_id::text, -1::bigint` + at + `),
+		ORDER BY event_id ON CONFLICT ` + target + ` DO NOTHING RETURNING event_id::text, -1::bigint` + at + `),
 		revived AS (DELETE FROM inbox_dead WHERE consumer = $1 AND event_id = ANY (ARRAY(SELECT event_id FROM claimed)))`
 	if !numbered {
 		return claimed + ` TABLE claimed`

@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -26,7 +27,7 @@ const (
 
 const (
 	claimsInsert = `INSERT INTO processed_events (consumer, event_id) SELECT $1, id FROM unnest($2::text[]) id ORDER BY id
-		ON CONFLICT DO NOTHING RETURNING event_id::text`
+		ON CONFLICT %s DO NOTHING RETURNING event_id::text`
 	claimsDelete = `DELETE FROM processed_events WHERE consumer = $1 AND event_id = ANY ($2::text[])`
 	notesSelect  = `SELECT event_id, greatest(attempts, -1 - attempts) FROM inbox_dead WHERE consumer = $1 AND event_id = ANY ($2::text[])`
 	notesDelete  = `DELETE FROM inbox_dead d WHERE consumer = $1 AND event_id = ANY ($2::text[]) AND ` + inboxrow.IsNote
@@ -98,7 +99,7 @@ func (n *crashNotes) lookAndWrite(ctx context.Context, lastLook bool) error {
 	}
 	opening := &pgx.Batch{}
 	var claimedIDs []string // the ids that were not processed before
-	opening.Queue(claimsInsert, n.Name, ids).Query(func(rows pgx.Rows) (err error) {
+	opening.Queue(fmt.Sprintf(claimsInsert, n.table.ConflictTarget()), n.Name, ids).Query(func(rows pgx.Rows) (err error) {
 		claimedIDs, err = pgx.CollectRows(rows, pgx.RowTo[string])
 		return err
 	})

@@ -274,7 +274,7 @@ func TestRecordsBesideAnIDThatTheEncodingLacks(t *testing.T) {
 	m := openConsumerWorld(t)
 	m.useEncoding("LATIN1")
 	m.exec(DDL())
-	m.exec(claimsInsert, m.name, idsOf(m.events(5, 1)))
+	m.exec(fmt.Sprintf(claimsInsert, ""), m.name, idsOf(m.events(5, 1)))
 	r := m.session(Config{})
 	for i := range 5 {
 		events := m.events(5, 1)

@@ -89,6 +89,47 @@ func TestUnfitTableIsRefusedAndLeftUnchanged(t *testing.T) {
 	}
 }
 
+// A migration drops the key under a running service. The claim then fails, and takes no duplicate for a new event.
+func TestDroppedKeyDoublesNothing(t *testing.T) {
+	t.Parallel()
+	m := openConsumerWorld(t)
+	r := m.start(Config{Attempts: 1000, MaxPause: 50 * time.Millisecond})
+	m.publishMany(1, 1)
+	m.expect(1, 1)
+
+	m.exec(`ALTER TABLE processed_events DROP CONSTRAINT processed_events_pkey`)
+	m.publishAgain("e0", "a0", 1)
+	sandbox.WaitFor(t, limit, "the duplicate is tried", func() (bool, error) {
+		return r.log.count("42P10") > 0 || len(m.effects("")) > 1, nil
+	})
+	m.expectRows("effects", 1)
+
+	m.exec(`ALTER TABLE processed_events ADD PRIMARY KEY (consumer, event_id)`)
+	m.expect(1, 1)
+}
+
+func TestClaimNamesItsKeyUnlessAnotherCanConflict(t *testing.T) {
+	t.Parallel()
+	m := openConsumerWorld(t)
+	m.dropTables()
+	const ours = `consumer text, event_id text, processed_at timestamptz DEFAULT now(), UNIQUE (consumer, event_id)`
+	for columns, named := range map[string]bool{
+		ours:                             true,
+		ours + `, id serial PRIMARY KEY`: true,
+		ours + `, UNIQUE (event_id)`:     false,
+		ours + `, n int DEFAULT 1, UNIQUE (consumer, event_id, n)`: false,
+		ours + `, UNIQUE (event_id, processed_at)`:                 false,
+		keyOnIDAlone: false,
+	} {
+		m.exec(`DROP TABLE IF EXISTS processed_events; CREATE TABLE processed_events (` + columns + `)`)
+		table, err := inboxrow.JudgeTable(t.Context(), m.pool)
+		m.must(err)
+		if target := table.ConflictTarget(); (target != "") != named {
+			t.Errorf("%s: the target is %q", columns, target)
+		}
+	}
+}
+
 // The table pads its ids, and keeps its times without a zone, in a session that is hours behind any process.
 func TestOwnTableWithOurKeyWorks(t *testing.T) {
 	t.Parallel()

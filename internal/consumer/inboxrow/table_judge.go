@@ -19,7 +19,8 @@ type Judgement struct {
 	unwritable []string // the inbox's claim cannot insert, but the statement of another consumer can
 	doubts     []string // the claim inserts, and may not have its usual meaning
 
-	idKey string // the name of a key on event_id alone; "" if there is none
+	idKey   string // the name of a key on event_id alone; "" if there is none
+	onlyKey bool   // the table has the inbox's key, and a claim can conflict under no other
 }
 
 // TableError refuses a table processed_events.
@@ -45,6 +46,16 @@ func (j Judgement) ForReading() error {
 
 // SharesIDs reports whether the claim of one consumer keeps all others from claiming the event.
 func (j Judgement) SharesIDs() bool { return j.idKey != "" }
+
+// ConflictTarget returns what stands between a claim's ON CONFLICT and DO NOTHING. With a target, the claim fails once a
+// migration has dropped the key, and does not take each duplicate for a new event. But it also fails for a conflict
+// under another key, so a table with such a key gets none.
+func (j Judgement) ConflictTarget() string {
+	if !j.onlyKey {
+		return ""
+	}
+	return "(consumer, event_id)"
+}
 
 // ForNewcomer returns the *TableError for a consumer that would join another one in a table that SharesIDs.
 func (j Judgement) ForNewcomer(registered string) error {
@@ -195,6 +206,7 @@ func (t *table) judgeKeys(j *Judgement) {
 		}
 	}
 	j.idKey = names[sameID]
+	j.onlyKey = names[sameEvent] != "" && !slices.ContainsFunc(t.Keys, t.isRival)
 	doubt("its key %q is on event_id alone, so of two services that get an event, only one applies it", sameID)
 	doubt("the catalog does not show which events its key %q takes for duplicates", maybeSameID)
 	doubt("its key %q lacks event_id, so it can take a new event for a duplicate", otherEvents)
@@ -209,6 +221,15 @@ func (t *table) judgeKeys(j *Judgement) {
 	default:
 		j.unfit = append(j.unfit, "it has no unique key on (consumer, event_id), so an event can take effect twice")
 	}
+}
+
+// isRival reports whether a key is not the inbox's, and two claims can conflict under it.
+func (t *table) isRival(k key) bool {
+	differs := func(name string) bool {
+		c, _ := t.column(name)
+		return c.neverConflicts(k)
+	}
+	return t.kindOf(k) != sameEvent && !slices.ContainsFunc(k.Columns, differs)
 }
 
 func (t *table) kindOf(k key) keyKind {

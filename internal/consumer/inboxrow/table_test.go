@@ -212,7 +212,7 @@ func (c tableCase) check(t *testing.T, conn *pgx.Conn) {
 	if got != fit && !strings.HasPrefix(text, `table "My inbox".processed_events `) {
 		t.Errorf("%s: the text does not name the table: %s", c.name, text)
 	}
-	if does := try(t, conn); does != c.does {
+	if does := try(t, conn, judgement.ConflictTarget()); does != c.does {
 		t.Errorf("%s: the table %s, but the case says that it %s", c.name, does, c.does)
 	}
 }
@@ -229,9 +229,9 @@ func verdictOf(j inboxrow.Judgement) (verdict, string) {
 	return fit, ""
 }
 
-func try(t *testing.T, conn *pgx.Conn) behaviour {
+func try(t *testing.T, conn *pgx.Conn, target string) behaviour {
 	t.Helper()
-	const claim = `INSERT INTO processed_events (consumer, event_id) VALUES ('shipping', $1::text) ON CONFLICT DO NOTHING
+	claim := `INSERT INTO processed_events (consumer, event_id) VALUES ('shipping', $1::text) ON CONFLICT ` + target + ` DO NOTHING
 		RETURNING extract(epoch FROM processed_at)`
 	var inserted []bool
 	for _, id := range []string{"1", "1", "2"} {
