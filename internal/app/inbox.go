@@ -282,14 +282,15 @@ func (l *deadList) closingText(i consumerInbox) string {
 	return "  next: " + i.retry(l.dead[0].ID) + "\n"
 }
 
-// deadLetterText returns the two lines of a dead letter in the list. held is the number of events that wait behind it.
+// deadLetterText returns the two lines of a dead letter in the list. held counts its aggregate's rows in inbox_held.
+// Those wait for the dead letter only under Go's Hold, which the tables do not show.
 func deadLetterText(e inbox.DeadEvent, held int64) string {
 	state := ""
 	if e.Asked {
 		state = ", a retry is asked for"
 	}
 	if held > 0 {
-		state += ", " + human.Plural(int(held), "event is", "events are") + " held behind it"
+		state += ", " + human.Plural(int(held), "event of its aggregate is", "events of its aggregate are") + " in inbox_held"
 	}
 	if e.AggregateID != "" { // it comes last, because a script may read the other fields by their places
 		state += ", aggregate " + human.Printable(e.AggregateID)

@@ -211,7 +211,7 @@ func TestInboxCommandsBehindAPooler(t *testing.T) {
 	stop()
 	pooled := " --inbox-url " + sandbox.Pooled(t, w.database)
 	for _, c := range [][2]string{
-		{"inbox dead", "2 events are held behind it"},
+		{"inbox dead", "2 events of its aggregate are in inbox_held"},
 		{"inbox dead --json", `"held": 2`},
 		{"verify", "BALANCED"},
 		{"trace " + first, "dead since"},
