@@ -1,6 +1,6 @@
 // Command bench measures a relay between a real PostgreSQL and a real JetStream, each in a process of its own and with its
-// default durability. README.md explains the method. bench writes the tables of docs/performance.md, and those of the
-// README.md in this folder.
+// default durability. The README.md in this folder explains the method. bench writes the tables of that page, and those
+// of docs/performance.md.
 //
 //	go run ./test/bench --quick
 //	go run ./test/bench --parts backlog,latency --rtt 5ms
