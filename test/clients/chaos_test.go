@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/fixture"
 	"github.com/relay/relay/test/harness"
@@ -23,7 +24,10 @@ const recordOrder = `ALTER TABLE effects ADD earlier int; CREATE INDEX ON effect
 		RETURN NEW; END$$;
 	CREATE TRIGGER record BEFORE INSERT ON effects FOR EACH ROW EXECUTE FUNCTION record()`
 
-const eventsForEachFault = 60
+const (
+	eventsForEachFault  = 60
+	retriesForEachFault = 4
+)
 
 // Replicas in both languages and of different concurrency share one service.
 func TestSeededFaults(t *testing.T) {
@@ -90,6 +94,10 @@ func runFaults(t *testing.T, faults int, services ...program) (found damage) {
 		}
 	}
 	s.awaitIdle()
+	sandbox.WaitFor(t, 2*harness.Limit, "each dead letter has had its effect", func() (bool, error) {
+		s.retryAll()
+		return s.Text(`SELECT count(*) FROM inbox_dead`) == "0", nil
+	})
 	s.Must(s.Conn.QueryRow(t.Context(), `SELECT $1 - count(DISTINCT id), count(*) - count(DISTINCT id),
 		count(*) FILTER (WHERE earlier <> split_part(id, ' ', 2)::int) FROM effects`, s.sent).
 		Scan(&found.lost, &found.doubled, &found.misplaced))
@@ -130,9 +138,20 @@ func (s *stormySite) advance() {
 		s.numbers[aggregate]++
 		s.sent++
 	}
+	s.requestRetries()
 	sandbox.WaitFor(s.T, 2*harness.Limit, "the service advances", func() (bool, error) {
 		return s.Text(`(SELECT count(*) FROM effects) >= $1`, s.sent-eventsForEachFault/2) == "true", nil
 	})
+}
+
+// requestRetries adds dead letters, each of an aggregate of its own, and asks again for those whose retry has failed.
+func (s *stormySite) requestRetries() {
+	for range retriesForEachFault {
+		s.requestRetry("OUTBOX", placed, fmt.Sprintf("retried-%d 0", s.sent))
+		s.sent++
+	}
+	_, err := inbox.AskRetryAll(s.T.Context(), s.Conn, "shipping", nil)
+	s.Must(err)
 }
 
 func (s *stormySite) killReplica() {

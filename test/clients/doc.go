@@ -6,10 +6,12 @@
 //	goservice        the service in Go; testdata has the other two
 //	handlers         what a handler gets, its mistakes, and dead letters
 //	faults           replicas and servers that freeze, die or fail over
+//	replicas         a retry, a last attempt or a handler that fails slowly beside a second replica
 //	standby          a synchronous standby that is away
 //	silence          connections that go silent, and statements that wait
 //	cancel           the cancellation of Python's serve
 //	callbacks        on_ready, and a function as the database's URL
+//	readiness        a start at which PostgreSQL refuses the claim or the search
 //	sources          two producers or two streams under one name
 //	subjects         the filter, the start time, and messages without a handler
 //	setup            wrong arguments, and other tables, roles and JetStream consumers
@@ -19,6 +21,7 @@
 //	procedure_*      the manual's steps that change a consumer, also beside an earlier release
 //	orms             poolOn and session_on, with transactions that overlap or fail
 //	application      instrumentation, listeners for rejections, long integers, and what a failure logs
+//	settings         an application's own adapters, parsers and encodings
 //	frameworks       the examples of the page on frameworks, with their probes and unit tests
 //	migration_tools  Alembic and drizzle-kit beside the inbox
 //	packaging        the wheel and the tarball, and the programs of the manual

@@ -33,6 +33,7 @@ func serveInGo() int {
 		service.Handlers[subject] = handleInGo
 	}
 	service.Config.Attempts, _ = strconv.Atoi(os.Getenv("ATTEMPTS")) // unset: the default
+	service.Config.Timeout, _ = time.ParseDuration(os.Getenv("TIMEOUT") + "s")
 	if err := inbox.Serve(ctx, service); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
@@ -60,6 +61,9 @@ func handleInGo(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 	case "waits at the gate":
 		_, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock(1)`)
 		return err
+	case "hangs":
+		<-ctx.Done()
+		return ctx.Err()
 	case "dies":
 		return syscall.Kill(os.Getpid(), syscall.SIGKILL)
 	}

@@ -159,9 +159,12 @@ func fullQueues(s *site) {
 		s.publishOf("busy", id, "works")
 	}
 	s.publish("stays in the stream")
-	s.replica()
+	replica := s.replica()
 	s.Await(`(SELECT max(attempts) FROM inbox_held) >= 3`)
 	s.expectRows(`SELECT id FROM effects`)
+	s.awaitLog(replica, "inbox_held is full")
+	s.expectLines(replica, "inbox_held is full", 1)
+	harness.Says(s.T, "the warning", strings.ReplaceAll(replica.Tail(), `"`, "'"), "aggregate_id='busy' rows=")
 	s.Exec(`DELETE FROM inbox_held`)
 	s.Await(`EXISTS (SELECT FROM effects WHERE id = 'stays in the stream')`)
 }

@@ -142,16 +142,3 @@ func droppedInbox(s *site) {
 	s.terminate(replica)
 	s.expectLines(replica, advice, 1)
 }
-
-func otherEncoding(s *site, encoding string) {
-	pg := s.useOwnPostgres(nil)
-	s.Exec(`CREATE DATABASE legacy TEMPLATE template0 LOCALE 'C' ENCODING ` + encoding)
-	s.useDatabase(pg.URL("legacy"))
-	s.Exec(ownTables)
-	s.Exec(`SET client_encoding = UTF8`)
-	s.publish("Zürich")
-	replica := s.replica()
-	s.expectEffects("Zürich")
-	s.expectRows(`SELECT event_id FROM processed_events`, "Zürich")
-	s.expectLines(replica, "cannot record", 0)
-}

@@ -41,6 +41,7 @@ type site struct {
 	service     program
 	concurrency int    // of a package's replicas
 	aggregate   string // of each event that names none, so that those keep their order
+	dir         string // see readyFile
 }
 
 func newSite(t *testing.T, service program) *site {

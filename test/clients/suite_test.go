@@ -47,7 +47,10 @@ func TestTypeScript(t *testing.T) {
 
 func TestGo(t *testing.T) {
 	t.Parallel()
-	runCases(t, program{script: goScript}, 1, effectCases())
+	runCases(t, program{script: goScript}, 1, effectCases(), cases{
+		"retry fails slowly": retryFailsSlowlyInGo,
+		"pinned replica":     pinnedReplicaKeepsItsEvents,
+	})
 }
 
 // announceSkip writes to the terminal, because go test ./... hides the output of a package that passes.
@@ -65,16 +68,16 @@ func announceSkip(t *testing.T, language, variable string) {
 
 // runSuite runs all cases with a package, and those about effects also with concurrency.
 func runSuite(t *testing.T, service program) {
-	runCases(t, service, 1, effectCases(), guardCases(), runtimeCases(), setupCases())
+	runCases(t, service, 1, effectCases(), guardCases(), runtimeCases(), retryCases(), setupCases())
 	t.Run("concurrency 4", func(t *testing.T) {
 		t.Parallel()
 		sandbox.Long(t)
 		runCases(t, service, 4, effectCases(), guardCases(), queueCases())
 	})
-	t.Run("silence and stops at concurrency 4", func(t *testing.T) {
+	t.Run("silence, stops and retries at concurrency 4", func(t *testing.T) {
 		t.Parallel()
 		sandbox.Full(t)
-		runCases(t, service, 4, runtimeCases())
+		runCases(t, service, 4, runtimeCases(), retryCases())
 	})
 }
 
@@ -137,6 +140,7 @@ func guardCases() cases {
 		"slow commit":                  slowCommit,
 		"sessions behind a lock":       sessionsBehindALock,
 		"sessions without the standby": sessionsWithoutStandby,
+		"hanging replica yields":       hangingReplicaYields,
 	}
 }
 
@@ -151,6 +155,18 @@ func runtimeCases() cases {
 		"silence behind PgBouncer":   silenceBehindPgBouncer,
 		"silent NATS":                silentNATS,
 		"silent NATS with TLS":       silentNATSWithTLS,
+	}
+}
+
+// retryCases are about a requested retry that fails or waits.
+func retryCases() cases {
+	return cases{
+		"retry fails slowly":          retryFailsSlowly,
+		"stop during a slow retry":    stopDuringASlowRetry,
+		"stop ends a failed retry":    stopEndsAFailedRetry,
+		"outage after a failed retry": outageAfterAFailedRetry,
+		"later request for a retry":   laterRequestForARetry,
+		"retry behind a lock":         retryBehindALock,
 	}
 }
 
@@ -178,6 +194,10 @@ func setupCases() cases {
 		"default drains the queues": defaultDrainsQueues,
 		"second delivery of a row":  secondDeliveryOfARow,
 		"order of locks":            orderOfLocks,
+		"refused claim":             refusedClaim,
+		"late grant":                lateGrant,
+		"refused search":            refusedSearch,
+		"unordered events":          failureDelaysNoUnorderedEvent,
 	}
 }
 
@@ -188,6 +208,7 @@ func queueCases() cases {
 		"failing event":            failingEventKeepsItsRow,
 		"slow login":               slowLoginAfterAFailure,
 		"repeated attempt":         repeatedAttemptCountsOnce,
+		"slow last attempt":        lastAttemptFailsSlowly,
 		"dependent aggregates":     dependentAggregates,
 		"failures stop the intake": failuresStopTheIntake,
 		"full queues":              fullQueues,

@@ -13,7 +13,8 @@ const READ = `SELECT
   (SELECT bool_and(has_table_privilege(to_regclass('inbox_held'), privilege)) AND getdatabaseencoding() = 'UTF8'
     FROM unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) privilege) AS queues,
   (SELECT has_table_privilege(attrelid, 'SELECT') FROM pg_attribute
-    WHERE attrelid = to_regclass('inbox_consumers') AND attname = 'history') AS start`;
+    WHERE attrelid = to_regclass('inbox_consumers') AND attname = 'history') AS start,
+  getdatabaseencoding() = 'UTF8' AS unicode`;
 
 /**
  * The optional features that the tables and the role's privileges allow.
@@ -26,6 +27,8 @@ export class Access {
   discards: boolean | null = null;
   queues: boolean | null = null;
   start: boolean | null = null;
+  /** Whether the database can store any character. */
+  unicode = false;
 
   async read(db: Database): Promise<void> {
     Object.assign(this, await db.row(READ));

@@ -7,6 +7,7 @@ import type { Database } from "./database.js";
 import { SetupError } from "./errors.js";
 import { History } from "./history.js";
 import type { Inbox } from "./inbox.js";
+import { Retries } from "./retries.js";
 import { Start } from "./start.js";
 import { prepareTables } from "./tables.js";
 
@@ -27,6 +28,7 @@ export class Checks {
   readonly #config: Config;
   readonly #consumer: Consumer;
   readonly #history: History;
+  readonly #retries: Retries;
   #hasTables = false;
   #running: Promise<void> | undefined;
   #due = 0;
@@ -36,6 +38,7 @@ export class Checks {
     this.#config = config;
     this.#consumer = consumer;
     this.#history = new History(config);
+    this.#retries = new Retries(config);
   }
 
   /** Creates what is missing on both servers, or throws a SetupError. It calls no handler. */
@@ -77,7 +80,7 @@ export class Checks {
   async #run(db: Database, inbox: Inbox): Promise<void> {
     this.#due = 0;
     await this.#inspect(db);
-    while (!this.#config.signal.aborted && (await inbox.retryDeadLetter())) {}
+    await this.#retries.serve(inbox);
     this.#due = performance.now() + EVERY;
   }
 

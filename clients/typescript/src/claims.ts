@@ -2,20 +2,12 @@
 
 import type pg from "pg";
 import type { Access } from "./access.js";
-import { type Database, OutOfTurnError, withValues } from "./database.js";
+import { ANY_TIME, claimStatement, type Turn } from "./claim_statement.js";
+import { type Database, OutOfTurnError } from "./database.js";
 import { type Event, isRepaired } from "./event.js";
 import { collide, fingerprintOf, qualifiedId } from "./fingerprint.js";
 
 const KEY = "WHERE consumer = $1 AND event_id = $2";
-// With the key as its target, a claim fails if that key is dropped, or if another key would hide the event.
-// A dead letter whose claim was deleted, as for a replay, goes too, because its retry would repeat the effect.
-// It follows a WITH query named turn. The result is 1 for a new id, NULL for a known one, and no row out of turn.
-const claimOf = (row: string): string => `
-  claimed AS (INSERT INTO processed_events ${row} FROM turn ON CONFLICT (consumer, event_id) DO NOTHING RETURNING 1),
-  revived AS (DELETE FROM inbox_dead ${KEY} AND EXISTS (TABLE claimed))
-  SELECT (TABLE claimed) AS inserted FROM turn`;
-const PLAIN_CLAIM = claimOf("(consumer, event_id) SELECT $1::text, $2::text");
-const FINGERPRINTED_CLAIM = claimOf("(consumer, event_id, fingerprint) SELECT $1::text, $2::text, decode($3, 'hex')");
 const READ_FINGERPRINT = `SELECT encode(fingerprint, 'hex') AS hex FROM processed_events ${KEY}`;
 const RENEW = `UPDATE processed_events SET processed_at = now() ${KEY}`;
 
@@ -30,20 +22,6 @@ const LOCK_IF_STANDBY = `SELECT pg_advisory_xact_lock(hashtextextended($1, 0))
   AND EXISTS (SELECT FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))`;
 
 type Claimed = { inserted: 1 | null };
-
-/**
- * A SELECT that returns one row if it is an event's turn, and otherwise none.
- *
- * Without that row nothing is inserted, so the loop does not wait for another loop's claim.
- */
-export interface Turn {
-  text: string;
-  values: unknown[];
-  /** The statements that must precede the SELECT. */
-  settings?: string[];
-}
-
-export const ANY_TIME: Turn = { text: "SELECT", values: [] };
 
 /** Records the ids of events in processed_events, and so recognises duplicates. One loop owns it. */
 export class Claims {
@@ -68,12 +46,21 @@ export class Claims {
     work: (client: pg.Client, id: string | undefined) => Promise<void>,
   ): Promise<void> {
     const fingerprint = this.#fingerprintOf(event);
-    const opening = this.#statement(turn, event.id, fingerprint);
+    const opening = claimStatement(turn, this.#name, event.id, fingerprint);
     await this.#db.transaction<Claimed>(async (client, row) => {
       if (!row) throw new OutOfTurnError();
       const claimedId = row.inserted ? event.id : await this.#resolveConflict(event, fingerprint);
       await work(client, claimedId);
     }, opening);
+  }
+
+  /** Sends the claim of a made-up event, and rolls it back. */
+  async rehearse(event: Event, turn: Turn): Promise<void> {
+    try {
+      await this.transaction(event, turn, () => Promise.reject(new OutOfTurnError()));
+    } catch (err) {
+      if (!(err instanceof OutOfTurnError)) throw err;
+    }
   }
 
   /**
@@ -106,14 +93,8 @@ export class Claims {
 
   /** Claims an id, and tells whether it was new. */
   async #insert(id: string, fingerprint?: Buffer): Promise<boolean> {
-    const row = await this.#db.row<Claimed>(this.#statement(ANY_TIME, id, fingerprint));
+    const row = await this.#db.row<Claimed>(claimStatement(ANY_TIME, this.#name, id, fingerprint));
     return Boolean(row?.inserted);
-  }
-
-  #statement({ text, values, settings = [] }: Turn, id: string, fingerprint?: Buffer): string {
-    const head = [...settings, `WITH turn AS (${withValues(text, values)}),`].join("; ");
-    if (fingerprint) return head + withValues(FINGERPRINTED_CLAIM, [this.#name, id, fingerprint.toString("hex")]);
-    return head + withValues(PLAIN_CLAIM, [this.#name, id]);
   }
 
   /**

@@ -42,7 +42,11 @@ export interface Service {
   pruneOlderThan?: number;
   /** Further options of the NATS client, such as user, pass and tls. */
   natsOptions?: NodeConnectionOptions;
-  /** A function that is called once, when both servers have first answered. It is awaited, and its error ends serve. */
+  /**
+   * A function that is called once, when both servers have first answered and PostgreSQL has accepted a claim.
+   *
+   * It is awaited, and its error ends serve.
+   */
   onReady?: () => unknown;
   /** The signal that stops the service. Once it is aborted, serve finishes the events in flight and returns. */
   signal?: AbortSignal;

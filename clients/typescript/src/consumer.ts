@@ -25,6 +25,8 @@ const MANUAL = "https://github.com/relay/relay/blob/main/docs/";
 
 /** Creates, checks and reads the service's JetStream consumer. The loops share it. */
 export class Consumer {
+  /** Whether it has only one message in flight. */
+  keepsOrder = true;
   readonly #config: Config;
   readonly #broker: Broker;
   readonly #path: string;
@@ -54,6 +56,7 @@ export class Consumer {
     if (fault) {
       throw new SetupError(`${this.#title} ${fault}; see ${MANUAL}reference/clients.md#the-jetstream-consumer`);
     }
+    this.keepsOrder = info.config.max_ack_pending === 1;
     this.#warn(warningsOf(info.config, this.#config));
     return info;
   }

@@ -2,6 +2,7 @@
 
 import { randomBytes } from "node:crypto";
 import pg from "pg";
+import { execute, withValues } from "./adapters.js";
 import { AttemptError, describe } from "./errors.js";
 import { hangUp, type Login } from "./login.js";
 import { within } from "./tasks.js";
@@ -25,7 +26,7 @@ const READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 const REFUSED_SETTING = ["22023", "42704"];
 
 /**
- * The error of a claim whose event must wait, behind its aggregate's queue or for a row that another loop has.
+ * The error of a statement whose event must wait, behind its aggregate's queue or for a row that another loop has.
  *
  * No handler has run, so the transaction is rolled back and its connection kept.
  */
@@ -82,7 +83,7 @@ export class Database {
    * A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError.
    *
    * The opening query is sent with BEGIN, so it costs no round trip. The work gets its first row, if there is one. The
-   * caller quotes its values with `withValues`, and they can appear in the server's log.
+   * caller quotes its values, and they can appear in the server's log.
    */
   async transaction<Row>(work: (client: pg.Client, row?: Row) => Promise<void>, opening = "SELECT"): Promise<void> {
     const client = await this.connect();
@@ -91,11 +92,7 @@ export class Database {
       await work(client, rows[0]);
       await this.#commitEffect(client);
     } catch (err) {
-      if (err instanceof OutOfTurnError) {
-        await send(client, "ROLLBACK");
-        throw err;
-      }
-      this.close(); // unlike a ROLLBACK, this waits for no statement that the handler has left running
+      await this.#abandon(client, err);
       throw err;
     }
   }
@@ -109,7 +106,7 @@ export class Database {
       await send(client, commit ? this.#commit() : "ROLLBACK");
       return result;
     } catch (err) {
-      this.close();
+      await this.#abandon(client, err);
       throw err;
     }
   }
@@ -136,7 +133,13 @@ export class Database {
 
   async queryWithoutDeadline(text: string): Promise<void> {
     const client = await this.connect();
-    await client.query(`SET LOCAL statement_timeout TO DEFAULT; ${text}`);
+    await execute(client, `SET LOCAL statement_timeout TO DEFAULT; ${text}`);
+  }
+
+  /** Ends a failed transaction. Unlike a ROLLBACK, a hang-up waits for no statement that a handler has left running. */
+  async #abandon(client: pg.Client, err: unknown): Promise<void> {
+    if (err instanceof OutOfTurnError) await send(client, "ROLLBACK");
+    else this.close();
   }
 
   async #commitEffect(client: pg.Client): Promise<void> {
@@ -205,7 +208,7 @@ async function canWatchClient(client: pg.Client): Promise<boolean> {
  * It never cancels: that would end a commit's wait for the synchronous standby, and report a success.
  */
 async function send(client: pg.Client, text: string, values: unknown[] = []): Promise<pg.QueryResult> {
-  const results = await within(DEADLINE, client.query(text, values), () => {
+  const results = await within(DEADLINE, execute(client, text, values), () => {
     hangUp(client);
     throw new Error(
       `PostgreSQL has not answered for ${DEADLINE / 1000} s: ` +
@@ -213,18 +216,4 @@ async function send(client: pg.Client, text: string, values: unknown[] = []): Pr
     );
   });
   return Array.isArray(results) ? results.at(-1) : results;
-}
-
-/**
- * Quotes the values into the text, because PostgreSQL binds them only for a single statement.
- *
- * A text without values stays as it is, because it may be an earlier result, whose values can contain $1.
- */
-export function withValues(text: string, values: unknown[]): string {
-  if (values.length === 0) return text;
-  return text.replace(/\$(\d+)/g, (_, n) => literalOf(values[n - 1]));
-}
-
-function literalOf(value: unknown): string {
-  return value === null ? "NULL" : pg.escapeLiteral(String(value));
 }

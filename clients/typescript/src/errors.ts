@@ -11,7 +11,7 @@ export class PermanentError extends Error {
   override name = "PermanentError";
 }
 
-/** The error with which serve refuses tables or a JetStream consumer that could lose or double an effect. */
+/** The error with which serve refuses tables, a JetStream consumer or a library that it cannot use safely. */
 export class SetupError extends Error {
   override name = "SetupError";
 }

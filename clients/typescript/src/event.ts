@@ -2,7 +2,8 @@
 
 /** The columns that inbox_dead and inbox_held share, for toRow and for fromRow. */
 export const COLUMNS = "event_id, stream, stream_sequence, subject, headers, payload";
-export const SELECTED = "event_id AS id, stream, stream_sequence::text AS sequence, subject, headers::text, payload";
+export const SELECTED = `event_id AS id, stream, stream_sequence AS sequence, subject, headers,
+  encode(payload, 'base64') AS payload`;
 
 const TIME = /^(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,6})\d*)?(Z|[+-]\d\d:\d\d)$/;
 
@@ -15,7 +16,7 @@ export interface Event {
   payload: Uint8Array;
 }
 
-export type EventRow = Omit<Event, "headers"> & { headers: string };
+export type EventRow = Record<keyof Event, string>;
 
 export function headerOf(event: Event, name: string): string {
   return event.headers[name]?.[0] ?? "";
@@ -45,7 +46,7 @@ export function toRow(event: Event): unknown[] {
 }
 
 export function fromRow({ id, stream, sequence, subject, headers, payload }: EventRow): Event {
-  return { id, stream, sequence, subject, headers: JSON.parse(headers) ?? {}, payload };
+  return { id, stream, sequence, subject, headers: JSON.parse(headers) ?? {}, payload: Buffer.from(payload, "base64") };
 }
 
 /** Returns the text with U+FFFD in place of each character that PostgreSQL refuses. */

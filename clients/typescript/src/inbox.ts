@@ -3,12 +3,14 @@
 import type pg from "pg";
 import type { Access } from "./access.js";
 import { Attempt } from "./attempt.js";
-import { Claims, type Turn } from "./claims.js";
+import type { Turn } from "./claim_statement.js";
+import { Claims } from "./claims.js";
 import type { Config } from "./config.js";
 import type { Database } from "./database.js";
-import { DeadLetters } from "./dead.js";
+import { DeadLetters, labelOfRequest, type Request } from "./dead.js";
 import { AttemptError, PermanentError } from "./errors.js";
 import { committedAt, type Event, headerOf, labelOf, microsOf } from "./event.js";
+import { outwaitLocks, withShortWaits } from "./locks.js";
 import { messageOf } from "./message.js";
 import type { Exclusion } from "./start.js";
 import { covers } from "./subjects.js";
@@ -26,19 +28,19 @@ const collision = (id: string): string =>
 
 /** Runs the handlers of events and of retried dead letters, and decides what becomes of a failure. One loop owns it. */
 export class Inbox {
+  readonly claims: Claims;
+  readonly dead: DeadLetters;
   readonly #config: Config;
   readonly #db: Database;
   readonly #access: Access;
-  readonly #claims: Claims;
-  readonly #dead: DeadLetters;
   #lastReason = "";
 
   constructor(config: Config, db: Database, access: Access) {
     this.#config = config;
     this.#db = db;
     this.#access = access;
-    this.#claims = new Claims(config.name, db, access);
-    this.#dead = new DeadLetters(config, db);
+    this.claims = new Claims(config.name, db, access);
+    this.dead = new DeadLetters(config, db, access);
   }
 
   /**
@@ -48,14 +50,15 @@ export class Inbox {
    */
   async settle(event: Event, attempt: number, turn: Turn): Promise<boolean> {
     try {
-      await this.#claims.transaction(event, turn, (client, claimedId) => this.#attempt(client, event, claimedId));
+      await this.claims.transaction(event, turn, (client, claimedId) => this.#attempt(client, event, claimedId));
     } catch (failure) {
       if (!(failure instanceof AttemptError)) throw failure;
-      if (!failure.permanent && attempt < this.#config.attempts) {
-        this.#logFailure(event, attempt, failure);
-        return false;
-      }
-      await this.#setAside(event, attempt, failure);
+      const isLast = failure.permanent || attempt >= this.#config.attempts;
+      // The failure has ended its session, so another replica may have claimed the event meanwhile.
+      const setAside = () => this.#setAside(event, attempt, failure);
+      const isSetAside = isLast && (await outwaitLocks(setAside, this.#config, labelOf(event)));
+      if (!isSetAside) this.#logFailure(event, attempt, failure);
+      return isSetAside;
     }
     return true;
   }
@@ -64,29 +67,27 @@ export class Inbox {
   async skip(event: Event, exclusion: Exclusion): Promise<void> {
     const isDiscarded = exclusion === "repaired history" && this.#access.discards;
     await this.#db.bookkeeping(async () => {
-      const claimedId = await this.#claims.claim(event);
+      const claimedId = await this.claims.claim(event);
       if (claimedId && isDiscarded) await this.#db.query(DISCARD, this.#config.name, claimedId);
     });
   }
 
-  /** Retries the oldest dead letter for which that is requested, or returns false if there is none. */
-  async retryDeadLetter(): Promise<boolean> {
-    const id = await this.#dead.findRequest();
-    if (id === undefined) return false;
-    let label = `event_id=${JSON.stringify(id)}`;
+  /** Makes one attempt at a request's dead letter, and returns the reason if that fails, which it also logs. */
+  async retry(request: Request): Promise<string | undefined> {
+    let label = labelOfRequest(request);
     try {
       await this.#db.transaction(async (client) => {
-        const event = await this.#dead.takeRequest(id);
+        const event = await this.dead.takeRequest(request);
         if (!event) return;
         label = labelOf(event);
         await this.#retry(client, event);
       });
     } catch (failure) {
       if (!(failure instanceof AttemptError)) throw failure;
-      await this.#dead.endRequest(id, failure.message);
       this.#config.log.error(`an event stays a dead letter: ${label} ${reasonOf(failure)}${traceOf(failure)}`);
+      return failure.message;
     }
-    return true;
+    return undefined;
   }
 
   async #attempt(client: pg.Client, event: Event, claimedId: string | undefined): Promise<void> {
@@ -121,8 +122,8 @@ export class Inbox {
   /** Stores a failed event as a dead letter, unless its id has been recorded meanwhile. */
   async #setAside(event: Event, attempt: number, failure: AttemptError): Promise<void> {
     const id = await this.#db.bookkeeping(async () => {
-      const claimedId = await this.#claims.claim(event);
-      if (claimedId) await this.#dead.store({ ...event, id: claimedId }, failure.message, attempt);
+      const claimedId = await withShortWaits(this.#db, () => this.claims.claim(event));
+      if (claimedId) await this.dead.store({ ...event, id: claimedId }, failure.message, attempt);
       return claimedId;
     });
     if (id === undefined) return;

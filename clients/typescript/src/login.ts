@@ -1,20 +1,22 @@
 // Logs in to the host of the database that accepts writes. No error quotes the URL, which can have a password.
 
 import pg from "pg";
+import { execute } from "./adapters.js";
 import type { Config } from "./config.js";
-import { describe } from "./errors.js";
+import { describe, SetupError } from "./errors.js";
 import { within } from "./tasks.js";
 
 const URL_WAIT = 12_000;
 const HOST_WAIT = 3000;
 // A pooler accepts a login at once, and may then wait for a free session.
-const IS_READ_ONLY = { text: "SHOW transaction_read_only", query_timeout: 12_000 };
+const SESSION_WAIT = 12_000;
 
 /** Opens connections to the host of the database that accepts writes. The loops share it. */
 export class Login {
   readonly #url: Config["databaseUrl"];
 
   constructor(url: Config["databaseUrl"]) {
+    refuseNativeClient();
     if (typeof url === "string") urlsOf(url); // a malformed URL is a wrong option, and no outage
     this.#url = url;
   }
@@ -71,8 +73,7 @@ async function connectToPrimary(urls: string[]): Promise<pg.Client> {
     client.on("error", () => {}); // it would end the program; the next query fails instead
     try {
       await client.connect();
-      const { rows } = await client.query(IS_READ_ONLY);
-      if (rows[0].transaction_read_only === "off") return client;
+      if (await acceptsWrites(client)) return client;
       failures.push(`${client.host}:${client.port} is read-only`);
     } catch (err) {
       failures.push(`${client.host}:${client.port}: ${describe(err)}`);
@@ -80,4 +81,18 @@ async function connectToPrimary(urls: string[]): Promise<pg.Client> {
     hangUp(client);
   }
   throw new Error(`no host of the database accepts writes: ${failures.join("; ")}`);
+}
+
+async function acceptsWrites(client: pg.Client): Promise<boolean> {
+  const { rows } = await within(SESSION_WAIT, execute(client, "SHOW transaction_read_only"), () => {
+    throw new Error(`PostgreSQL has not answered for ${SESSION_WAIT / 1000} s`);
+  });
+  return rows[0].transaction_read_only === "off";
+}
+
+/** Throws a SetupError if pg uses pg-native, which can neither send several statements at once nor hang up. */
+function refuseNativeClient(): void {
+  if ("native" in new pg.Client()) {
+    throw new SetupError("pg-native is not supported: run serve in a process without NODE_PG_FORCE_NATIVE");
+  }
 }

@@ -1,5 +1,6 @@
 // The way of an event, from JetStream or from its queue to its ack. A replica runs `concurrency` of these loops.
 
+import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Broker } from "./broker.js";
 import type { Checks } from "./checks.js";
@@ -15,6 +16,13 @@ import { type Backlog, Queues, type Row } from "./queues.js";
 
 /** The pause after a failed attempt, and while the queues are full. */
 const PAUSE = 1000;
+/**
+ * The time for which a loop that has failed stays away from its event, so that a waiting replica gets the next attempt.
+ *
+ * It exceeds both the delay of a nak and the time between the searches of an idle replica.
+ */
+const YIELD = 1100;
+const YIELD_ROW_EVERY = 10_000;
 
 /** What the loops of one call of serve share. */
 export interface Replica {
@@ -36,6 +44,7 @@ export class Loop {
   readonly #pruner: Pruner | undefined;
   /** The event that the loop is handling, for the log of an outage. */
   #inWork: Event | undefined;
+  #nextYield = 0;
 
   constructor(replica: Replica, db: Database, { prunes }: { prunes: boolean }) {
     const { config, checks } = replica;
@@ -46,6 +55,15 @@ export class Loop {
     this.#inbox = new Inbox(config, db, checks.access);
     this.#queues = new Queues(config, db, checks.access, replica.backlog);
     this.#pruner = age && prunes ? new Pruner(config, age, db, replica.consumer) : undefined;
+  }
+
+  /** Sends the statements that each event needs, and leaves nothing behind. It throws if PostgreSQL refuses one. */
+  async rehearse(): Promise<void> {
+    const id = `probe ${randomBytes(6).toString("hex")}`;
+    const { stream } = this.#replica.config;
+    const event: Event = { id, stream, sequence: "0", subject: "", headers: {}, payload: new Uint8Array() };
+    await this.#inbox.claims.rehearse(event, this.#queues.turnOf(event));
+    await this.#queues.rehearse();
   }
 
   async run(stop: AbortSignal): Promise<void> {
@@ -87,7 +105,10 @@ export class Loop {
     if (this.#pruner?.isDue()) return this.#pruner.step();
     const row = await this.#queues.take();
     if (row) return this.#handleRow(row);
-    if (this.#replica.backlog.isFull()) return sleep(PAUSE);
+    if (this.#replica.backlog.isFull()) {
+      await this.#queues.warnOfFullTable();
+      return sleep(PAUSE);
+    }
     const delivery = await deliveries.fetch();
     if (delivery) return this.#handleDelivery(delivery);
   }
@@ -120,8 +141,9 @@ export class Loop {
     const { event, attempt } = delivery;
     try {
       const isSettled = await delivery.keepDuring(this.#inbox.settle(event, attempt, this.#queues.turnOf(event)));
-      if (isSettled) delivery.ack();
-      else delivery.nak(PAUSE);
+      if (isSettled) return delivery.ack();
+      delivery.nak(PAUSE);
+      if (this.#replica.consumer.keepsOrder) await sleep(YIELD); // otherwise the pause would delay the other events
     } catch (err) {
       if (!(err instanceof OutOfTurnError)) throw err;
       await this.#hold(delivery);
@@ -142,13 +164,25 @@ export class Loop {
     this.#inWork = row.event;
     try {
       const isSettled = await this.#inbox.settle(row.event, row.attempt, row.lock);
-      if (isSettled) await this.#queues.delete(row);
-      else await this.#queues.putBack(row, PAUSE);
+      if (isSettled) return await this.#queues.delete(row);
+      await this.#queues.putBack(row, PAUSE);
+      await this.#yieldRow();
     } catch (err) {
       if (!(err instanceof OutOfTurnError)) throw err;
       this.#queues.lookAgain(row);
     } finally {
       this.#queues.release(row);
     }
+  }
+
+  /**
+   * Leaves a failed row to the other replicas for a moment, at most once in ten seconds.
+   *
+   * After each quick failure, that would double the time until the event becomes a dead letter.
+   */
+  async #yieldRow(): Promise<void> {
+    if (performance.now() < this.#nextYield) return;
+    this.#nextYield = performance.now() + YIELD_ROW_EVERY;
+    await sleep(YIELD);
   }
 }

@@ -7,13 +7,14 @@
 import { createHash } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Access } from "./access.js";
-import { ANY_TIME, type Turn } from "./claims.js";
+import { ANY_TIME, BY_KEY, type Turn, withoutQueue, withRowLock } from "./claim_statement.js";
 import type { Config } from "./config.js";
 import type { Database } from "./database.js";
 import { aggregateOf, COLUMNS, type Event, type EventRow, fromRow, SELECTED, storable, toRow } from "./event.js";
 
 const MOST_ROWS = 1000; // a longer backlog stays in the stream, where relay status sees it
 const KEY_LENGTH = 200; // characters; aggregates that begin alike share a queue
+const WARN_EVERY = 300_000;
 
 const SERVICE = "WHERE consumer = $1 AND stream = $2";
 const QUEUE = `${SERVICE} AND aggregate_id = $3`;
@@ -22,17 +23,9 @@ const FIRST = `FROM inbox_held ${QUEUE} ORDER BY place LIMIT 1`;
 const TAKEN = `aggregate_id AS queue, place::text, attempts, ${SELECTED}`;
 // This skips the rows that other loops have locked. It reserves no row, because its lock ends with the statement.
 const isFree = (locks: string): string => `pg_try_advisory_xact_lock(${locks} # place)`;
-// The table is usually empty, so its statistics do not make the planner prefer the index that has the aggregate.
-// With enable_sort off, an unavoidable sort, as in a row policy, can cost enough to trigger JIT for each statement.
-const BY_KEY = "SET LOCAL enable_sort = off; SET LOCAL jit = off";
 // An index scan would fetch a page for each dead row, whereas the other scans read each page once.
 const BY_PAGE = "SET LOCAL enable_indexscan = off";
 
-// This query returns a row if an aggregate has no queue.
-// It runs in the handler's transaction, so it resets enable_sort and jit, with NULL. Its WITH only locks
-// processed_events first, as a migration of the inbox's tables does, with which it could otherwise deadlock.
-const HAS_NO_QUEUE = `WITH locked AS (SELECT FROM processed_events)
-  SELECT set_config('enable_sort', NULL, true), set_config('jit', NULL, true) WHERE (SELECT place ${FIRST}) IS NULL`;
 // A second delivery writes too, so that its commit also waits for a synchronous standby.
 const STORE = `INSERT INTO inbox_held AS h (consumer, aggregate_id, ${COLUMNS})
   VALUES ($1, $2, $3, $4, $5, $6, $7::jsonb, $8)
@@ -47,7 +40,8 @@ const SEARCH = `${BY_PAGE};
     AND place <> ALL ($4::bigint[]) ORDER BY attempts, place)
   SELECT * FROM (SELECT count(*)::int FROM queued) backlog LEFT JOIN (SELECT ${TAKEN} FROM inbox_held
     WHERE ctid = (SELECT tid FROM ranked WHERE ${isFree("$3")} LIMIT 1)) front ON true`;
-const LOCK = "SELECT WHERE pg_try_advisory_xact_lock($1)";
+const LARGEST = `${BY_PAGE}; SELECT aggregate_id AS queue, count(*) FROM inbox_held ${SERVICE}
+  GROUP BY aggregate_id ORDER BY count(*) DESC LIMIT 1`;
 // The deletion need not wait for the disk: a row that comes back after a crash is a duplicate.
 const DELETE = `SET LOCAL synchronous_commit = off; DELETE FROM inbox_held ${ROW};
   ${BY_KEY}; SELECT place ${FIRST}`;
@@ -63,6 +57,7 @@ export class Backlog {
   /** The number of rows, as the latest search has counted them, with this replica's changes since. */
   rows = 0;
   nextSearch = 0;
+  nextWarning = 0;
   /**
    * The places of the rows that this replica's loops are working on.
    *
@@ -93,6 +88,7 @@ export class Queues {
   readonly #name: string;
   readonly #service: [name: string, stream: string];
   readonly #beginsQueues: boolean;
+  readonly #log: Config["log"];
   /** The base of the advisory locks: a row's lock is this XOR its place, in both languages. */
   readonly #locks: bigint;
   readonly #db: Database;
@@ -101,11 +97,12 @@ export class Queues {
   #nextQueue: string | undefined;
   #mustSearch = false;
 
-  constructor({ name, stream, concurrency }: Config, db: Database, access: Access, backlog: Backlog) {
+  constructor({ name, stream, concurrency, log }: Config, db: Database, access: Access, backlog: Backlog) {
     const digest = createHash("sha256").update(`inbox_held ${name} ${stream}`).digest("hex");
     this.#name = name;
     this.#service = [name, stream];
     this.#beginsQueues = concurrency > 1;
+    this.#log = log;
     this.#locks = BigInt(`0x${digest.slice(0, 15)}`);
     this.#db = db;
     this.#access = access;
@@ -115,7 +112,7 @@ export class Queues {
   /** Returns the condition for handling an event straight from JetStream: that its aggregate has no queue. */
   turnOf(event: Event): Turn {
     if (!this.#access.queues) return ANY_TIME;
-    return { text: HAS_NO_QUEUE, values: [...this.#service, queueOf(event)], settings: [BY_KEY] };
+    return withoutQueue(...this.#service, queueOf(event));
   }
 
   async store(event: Event): Promise<void> {
@@ -153,7 +150,7 @@ export class Queues {
    */
   async putBack(row: Row, pause: number): Promise<void> {
     await this.#db.bookkeeping(async () => {
-      await this.#db.query(row.lock.text, ...row.lock.values);
+      await this.#db.query(row.lock.text);
       await sleep(pause);
       await this.#db.query(COUNT_FAILURE, ...this.#service, row.queue, row.place, row.event.id, row.attempt);
     });
@@ -174,6 +171,27 @@ export class Queues {
     this.#mustSearch = true;
   }
 
+  /** Sends the search of all queues, if this replica ever does, and takes no row. The search writes nothing. */
+  async rehearse(): Promise<void> {
+    if (this.#mayHaveRows()) await this.#search();
+  }
+
+  /** Logs every five minutes that the rows stop the fetching, and names the largest queue. */
+  async warnOfFullTable(): Promise<void> {
+    if (performance.now() < this.#backlog.nextWarning) return;
+    this.#backlog.nextWarning = performance.now() + WARN_EVERY;
+    const largest = await this.#db.row<{ queue: string; count: string }>(LARGEST, ...this.#service);
+    if (!largest) return;
+    this.#log.warn(
+      "inbox_held is full, so no new event is fetched; " +
+        `the largest queue has aggregate_id=${JSON.stringify(largest.queue)} rows=${largest.count}`,
+    );
+  }
+
+  #mayHaveRows(): boolean {
+    return this.#beginsQueues || Boolean(this.#access.queues);
+  }
+
   /**
    * Returns a free first row, from the queue that this loop has last touched, or else from a search that is due.
    *
@@ -187,8 +205,7 @@ export class Queues {
       if (found) return this.#rowOf(found);
     }
     const isDue = this.#mustSearch || performance.now() >= this.#backlog.nextSearch;
-    const mayHaveRows = this.#beginsQueues || this.#access.queues;
-    return isDue && mayHaveRows ? this.#search() : undefined;
+    return isDue && this.#mayHaveRows() ? this.#search() : undefined;
   }
 
   /** Searches all queues for a free first row, counts their rows, and schedules the next search. */
@@ -207,7 +224,7 @@ export class Queues {
 
   #rowOf(found: Found): Row {
     const place = BigInt(found.place);
-    const lock = { text: LOCK, values: [this.#locks ^ place] };
+    const lock = withRowLock(this.#locks ^ place);
     return { queue: found.queue, place, attempt: found.attempts + 1, lock, event: fromRow(found) };
   }
 }

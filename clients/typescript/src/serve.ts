@@ -18,7 +18,7 @@ import { runAll, runUntil } from "./tasks.js";
  * Each event of the handlers' subjects has one effect, in order, through outages of both servers.
  *
  * @throws TypeError if an option is wrong.
- * @throws SetupError if the tables or the JetStream consumer are unusable.
+ * @throws SetupError if the tables or the JetStream consumer are unusable, or if pg uses pg-native.
  * @throws Error if NATS has closed the connection for good, for example after a new password.
  */
 export async function serve(service: Service): Promise<void> {
@@ -40,9 +40,9 @@ async function run(config: Config): Promise<void> {
   const databases = Array.from({ length: config.concurrency }, () => new Database(login, config.timeout));
   const outages = new Outages(config, broker, databases);
   const replica = { config, broker, consumer, checks: new Checks(config, consumer), outages, backlog: new Backlog() };
+  const loops = databases.map((db) => new Loop(replica, db, { prunes: db === databases[0] }));
   try {
-    await runUntil(config.signal, getReady(replica, databases[0]));
-    const loops = databases.map((db) => new Loop(replica, db, { prunes: db === databases[0] }));
+    await runUntil(config.signal, getReady(replica, databases[0], loops[0]));
     await runAll(config.signal, loops);
   } finally {
     for (const db of databases) db.end();
@@ -50,11 +50,12 @@ async function run(config: Config): Promise<void> {
   }
 }
 
-/** Waits until both servers have answered, and tells the application. */
-async function getReady({ config, checks, outages }: Replica, db: Database): Promise<void> {
+/** Waits until both servers have answered and PostgreSQL accepts a loop's statements, and then calls onReady. */
+async function getReady({ config, checks, outages }: Replica, db: Database, loop: Loop): Promise<void> {
   while (!config.signal.aborted) {
     try {
       await checks.prepare(db);
+      await loop.rehearse();
       break;
     } catch (err) {
       if (!config.signal.aborted) await outages.pause(db, err);

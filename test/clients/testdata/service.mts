@@ -1,7 +1,7 @@
 // The service of the suite. Each event says what its handler does after the effect; service.py does the same.
 
 import { EventEmitter, once } from "node:events";
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Handler, PermanentError, serve } from "relay-inbox";
 
@@ -19,6 +19,8 @@ const handle: Handler = async (tx, message) => {
   switch (env.CURED ? "" : message.json()) {
     case "fails":
       throw new Error("no\0 stock");
+    case "fails in euros":
+      throw new Error("5 € are missing");
     case "is permanent":
       throw new PermanentError("no such order");
     case "catches an error":
@@ -80,12 +82,18 @@ function onReady(): void {
   console.log("told the probe");
 }
 
+async function awaitFile(): Promise<void> {
+  console.log("waits for its file");
+  while (!existsSync(env.READY_FILE ?? "")) await sleep(50);
+}
+
 const number = (text: string | undefined, unit = 1): number | undefined => (text ? Number(text) * unit : undefined);
 // They have no type, and only a variable sets them, so that this program also runs on an earlier release.
 const further: Record<string, unknown> = { concurrency: number(env.CONCURRENCY) };
 if (env.URL_FILE) further.databaseUrl = env.ASYNC ? () => sleep(0).then(readUrl) : readUrl;
 if (env.LOGIN_MS) further.databaseUrl = () => sleep(Number(env.LOGIN_MS), env.DATABASE_URL);
 if (env.ON_READY) further.onReady = env.ASYNC ? () => sleep(0).then(onReady) : onReady;
+if (env.READY_FILE) further.onReady = awaitFile;
 
 const stop = new AbortController();
 process.once("SIGTERM", () => stop.abort());

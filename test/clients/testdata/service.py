@@ -34,6 +34,14 @@ async def handle(tx: psycopg.AsyncConnection[Any], message: Message) -> None:
     match "" if os.environ.get("CURED") else message.json():
         case "fails":
             raise ValueError("no\0 stock")
+        case "fails in euros":
+            raise ValueError("5 € are missing")
+        case "reads legacy text":
+            cursor = await tx.execute(r"SELECT convert_from('\xfc', 'SQL_ASCII')")
+            assert await cursor.fetchone() == (b"\xfc",)
+        case "copies LATIN1":
+            async with tx.cursor().copy("COPY effects (id) FROM STDIN") as copy:
+                await copy.write("ä\n".encode("latin-1"))
         case "is permanent":
             raise PermanentError("no such order")
         case "catches an error":
@@ -113,6 +121,12 @@ async def on_ready_async() -> None:
     on_ready()
 
 
+async def await_file() -> None:
+    print("waits for its file", flush=True)
+    while not await asyncio.to_thread(os.path.exists, os.environ["READY_FILE"]):  # noqa: ASYNC110 - the test writes it
+        await asyncio.sleep(0.05)
+
+
 def further_arguments() -> dict[str, Any]:
     """Only those that a variable asks for, so that this program also runs on an earlier release."""
     env = os.environ
@@ -124,6 +138,8 @@ def further_arguments() -> dict[str, Any]:
         arguments["database_url"] = slow_url
     if "ON_READY" in env:
         arguments["on_ready"] = on_ready_async if "ASYNC" in env else on_ready
+    if "READY_FILE" in env:
+        arguments["on_ready"] = await_file
     return arguments
 
 

@@ -15,7 +15,8 @@ _READ = """SELECT
     (SELECT bool_and(has_table_privilege(to_regclass('inbox_held'), privilege)) AND getdatabaseencoding() = 'UTF8'
         FROM unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) privilege),
     (SELECT has_table_privilege(attrelid, 'SELECT') FROM pg_attribute
-        WHERE attrelid = to_regclass('inbox_consumers') AND attname = 'history')"""
+        WHERE attrelid = to_regclass('inbox_consumers') AND attname = 'history'),
+    getdatabaseencoding() = 'UTF8'"""
 
 
 @dataclass
@@ -30,6 +31,7 @@ class Access:
     discards: bool | None = None
     queues: bool | None = None
     start: bool | None = None
+    unicode: bool = False  # the database can store any character
 
     async def read(self, db: Database) -> None:
-        self.fingerprints, self.renewals, self.discards, self.queues, self.start = await db.row(_READ)
+        self.fingerprints, self.renewals, self.discards, self.queues, self.start, self.unicode = await db.row(_READ)

@@ -8,6 +8,7 @@ from importlib.metadata import version
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
+import nats.aio.client
 import nats.errors
 from nats.aio.client import Client
 from nats.js.errors import APIError
@@ -27,6 +28,7 @@ class Broker:
         given = {option: value for option, value in (options or {}).items() if value is not None}
         self._options: dict[str, Any] = {"name": name, "error_cb": _log_error} | _parameters_of(urls) | given
         _check_version()
+        _check_header_parser()
         self.client = _Client()
 
     async def connect(self) -> None:
@@ -92,6 +94,16 @@ def _check_version() -> None:
     installed = version("nats-py")
     if [int(part) for part in installed.split(".")[:2]] < [2, 17]:
         raise SetupError(f"nats-py {installed} is too old: install 2.17 or later")
+
+
+def _check_header_parser() -> None:
+    """Raise SetupError if nats-py reads headers with a fast-mail-parser that does not return their text.
+
+    nats-py uses that package whenever it can import it.
+    """
+    parse = getattr(nats.aio.client, "parse_email", None)
+    if parse and parse(b"Name: value\r\n\r\n").headers != {"Name": "value"}:
+        raise SetupError("nats-py misreads each header with fast-mail-parser: run serve where that is not installed")
 
 
 def _parameters_of(urls: object) -> dict[str, Any]:

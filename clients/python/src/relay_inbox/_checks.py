@@ -10,6 +10,7 @@ from ._database import Database
 from ._errors import SetupError
 from ._history import History
 from ._inbox import Inbox
+from ._retries import Retries
 from ._start import Start
 from ._tables import prepare_tables
 from ._tasks import spawn
@@ -33,6 +34,7 @@ class Checks:
         self._config = config
         self._consumer = consumer
         self._history = History(config)
+        self._retries = Retries(config)
         self._has_tables = False
         self._running: asyncio.Task[object] | None = None
         self._due = 0.0
@@ -69,8 +71,7 @@ class Checks:
 
     async def _run(self, db: Database, inbox: Inbox) -> None:
         await self._inspect(db)
-        while not self._config.stop.is_set() and await inbox.retry_dead_letter():
-            pass
+        await self._retries.serve(inbox)
         self._due = time.monotonic() + _EVERY_SECONDS
 
     async def _inspect(self, db: Database) -> None:

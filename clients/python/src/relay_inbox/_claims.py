@@ -1,25 +1,16 @@
 """Records an event's id in processed_events, inside the transaction of its effect."""
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from contextlib import asynccontextmanager, suppress
 
 from ._access import Access
+from ._claim_statement import ANY_TIME, Turn, claim_statement
 from ._connection import Connection
 from ._database import Database, OutOfTurnError
 from ._event import Event
 from ._fingerprint import collide, fingerprint_of, qualified_id
 
 _KEY = "WHERE consumer = %s AND event_id = %s"
-# With the key as its target, a claim fails if that key is dropped, or if another key would hide the event.
-# A dead letter whose claim was deleted, as for a replay, goes too, because its retry would repeat the effect.
-# It follows a WITH query named turn. The result is 1 for a new id, NULL for a known one, and no row out of turn.
-_CLAIM = f"""
-    claimed AS (INSERT INTO processed_events {{row}} FROM turn ON CONFLICT (consumer, event_id) DO NOTHING RETURNING 1),
-    revived AS (DELETE FROM inbox_dead {_KEY} AND EXISTS (TABLE claimed))
-    SELECT (TABLE claimed) FROM turn"""
-_PLAIN_CLAIM = _CLAIM.format(row="(consumer, event_id) SELECT %s, %s")
-_FINGERPRINTED_CLAIM = _CLAIM.format(row="(consumer, event_id, fingerprint) SELECT %s, %s, %s")
 _READ_FINGERPRINT = f"SELECT fingerprint FROM processed_events {_KEY}"
 _RENEW = f"UPDATE processed_events SET processed_at = now() {_KEY}"
 
@@ -32,21 +23,6 @@ _WRITE_WAL = """DO $$BEGIN PERFORM pg_logical_emit_message(true, '', ''); RAISE 
 _LOCK_IF_STANDBY = """SELECT pg_advisory_xact_lock(hashtextextended(%s, 0))
     WHERE current_setting('synchronous_standby_names') <> ''
     AND EXISTS (SELECT FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))"""
-
-
-@dataclass(frozen=True)
-class Turn:
-    """A SELECT that returns one row if it is an event's turn, and otherwise none.
-
-    Without that row nothing is inserted, so the loop does not wait for another loop's claim.
-    """
-
-    sql: str
-    values: tuple[object, ...] = ()
-    settings: tuple[str, ...] = ()  # the statements that must precede it
-
-
-ANY_TIME = Turn("SELECT")
 
 
 class Claims:
@@ -64,13 +40,19 @@ class Claims:
         The block gets the recorded id, or None for a duplicate.
         """
         fingerprint = self._fingerprint_of(event)
-        sql, values = self._statement(turn, event.id, fingerprint)
-        async with self._db.transaction(sql, *values) as (tx, row):
+        sql, values = claim_statement(turn, self._name, event.id, fingerprint)
+        async with self._db.transaction(sql, **values) as (tx, row):
             if not row:
                 raise OutOfTurnError
             (inserted,) = row
             claimed_id = event.id if inserted else await self._resolve_conflict(event, fingerprint)
             yield tx, claimed_id
+
+    async def rehearse(self, event: Event, turn: Turn) -> None:
+        """Send the claim of a made-up event, and roll it back."""
+        with suppress(OutOfTurnError):
+            async with self.transaction(event, turn):
+                raise OutOfTurnError
 
     async def claim(self, event: Event) -> str | None:
         """Record an event's id in the open transaction, and return the recorded id, or None for a duplicate.
@@ -99,16 +81,9 @@ class Claims:
 
     async def _insert(self, event_id: str, fingerprint: bytes | None) -> bool:
         """Claim an id, and tell whether it was new."""
-        sql, values = self._statement(ANY_TIME, event_id, fingerprint)
-        (inserted,) = await self._db.row(sql, *values)
+        sql, values = claim_statement(ANY_TIME, self._name, event_id, fingerprint)
+        (inserted,) = await self._db.row(sql, **values)
         return bool(inserted)
-
-    def _statement(self, turn: Turn, event_id: str, fingerprint: bytes | None) -> tuple[str, tuple[object, ...]]:
-        head = "; ".join([*turn.settings, f"WITH turn AS ({turn.sql}),"])
-        key = (self._name, event_id)
-        if fingerprint:
-            return head + _FINGERPRINTED_CLAIM, (*turn.values, *key, fingerprint, *key)
-        return head + _PLAIN_CLAIM, (*turn.values, *key, *key)
 
     async def _renew(self, event: Event, event_id: str) -> None:
         """Move a recorded id's processed_at to now if the event is a repair's copy.

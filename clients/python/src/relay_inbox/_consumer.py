@@ -29,6 +29,7 @@ class Consumer:
     """Creates, checks and reads the service's JetStream consumer. The loops share it."""
 
     def __init__(self, config: Config, broker: Broker) -> None:
+        self.keeps_order = True  # it has only one message in flight
         self._config = config
         self._broker = broker
         self._path = f"{config.stream}.{config.name}"
@@ -53,6 +54,7 @@ class Consumer:
                 f"the JetStream consumer {self._config.name!r} {fault}; "
                 f"see {_MANUAL}reference/clients.md#the-jetstream-consumer"
             )
+        self.keeps_order = info["config"].get("max_ack_pending") == 1
         self._warn(_warnings_of(info["config"], self._config))
         return info
 

@@ -10,18 +10,16 @@ from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import psycopg
-from psycopg.abc import Buffer
-from psycopg.adapt import Loader
 from psycopg.errors import InvalidParameterValue, UndefinedObject
 from psycopg.pq import TransactionStatus
-from psycopg.rows import tuple_row
 
+from . import _adapters
+from ._adapters import Cursor, Values
 from ._connection import Connection
 from ._errors import AttemptError, describe
 from ._login import Login
 
 _Row = tuple[Any, ...]
-_Cursor = psycopg.AsyncCursor[_Row]
 
 _DEADLINE_SECONDS = 12  # a proxy or a pooler keeps TCP alive in front of a silent server
 _IDLE_SECONDS = 5
@@ -37,7 +35,7 @@ _READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
 
 
 class OutOfTurnError(Exception):
-    """The error of a claim whose event must wait, behind its aggregate's queue or for a row that another loop has.
+    """The error of a statement whose event must wait, behind its aggregate's queue or for a row that another loop has.
 
     No handler has run, so the transaction is rolled back and its connection kept.
     """
@@ -72,7 +70,7 @@ class Database:
             self._connection = None
 
     @asynccontextmanager
-    async def transaction(self, opening: str = "SELECT", *values: object) -> AsyncIterator[tuple[Connection, _Row]]:
+    async def transaction(self, opening: str = "SELECT", **values: object) -> AsyncIterator[tuple[Connection, _Row]]:
         """Run the block in a transaction for a handler, and commit it.
 
         A commit that PostgreSQL refuses, as for a deferred constraint, is an AttemptError.
@@ -102,11 +100,14 @@ class Database:
             await _send(connection, f"BEGIN; {_READ_COMMITTED}; {self._limits(_DEADLINE_SECONDS)}; {_DURABLE}")
             yield
             await _send(connection, self._commit() if commit else "ROLLBACK")
+        except OutOfTurnError:
+            await _send(connection, "ROLLBACK")
+            raise
         except BaseException:
             await self.close()
             raise
 
-    async def execute(self, sql: str, *values: object) -> _Cursor:
+    async def execute(self, sql: str, *values: object, **named: object) -> Cursor:
         """Run a statement in the open transaction, or else in one of its own.
 
         That takes one round trip, because psycopg then quotes the values into the text. The server can log that text,
@@ -114,16 +115,21 @@ class Database:
         """
         connection = await self.connect()
         if connection.pgconn.transaction_status != TransactionStatus.IDLE:
-            return await _send(connection, sql, values)
+            return await _send(connection, sql, values or named)
         settings = f"{_READ_COMMITTED}; {self._limits(_DEADLINE_SECONDS)}"
-        cursor = await _send(connection, f"{settings}; {sql}", values, quote=True)
+        cursor = await _send(connection, f"{settings}; {sql}", values or named, quote=True)
         self._used_at = time.monotonic()
         return cursor
 
-    async def row(self, sql: str, *values: object) -> _Row:
+    async def row(self, sql: str, *values: object, **named: object) -> _Row:
         """Run a statement, and return its first row, or an empty tuple."""
-        cursor = await self.execute(sql, *values)
+        cursor = await self.execute(sql, *values, **named)
         return await cursor.fetchone() or ()
+
+    def decode(self, data: bytes) -> str:
+        """Return the text of a column that the latest statement has selected with `as_bytes`."""
+        assert self._connection is not None
+        return _adapters.decode(self._connection, data)
 
     async def execute_without_deadline(self, sql: str) -> None:
         connection = await self.connect()
@@ -172,14 +178,7 @@ async def _can_watch_client(connection: Connection) -> bool:
     return True
 
 
-class _TextLoader(Loader):
-    """Decodes text columns as UTF-8. With the encoding SQL_ASCII, psycopg would return text as bytes."""
-
-    def load(self, data: Buffer) -> str:
-        return bytes(data).decode(errors="replace")
-
-
-async def _send(connection: Connection, sql: str, values: tuple[object, ...] = (), *, quote: bool = False) -> _Cursor:
+async def _send(connection: Connection, sql: str, values: Values = (), *, quote: bool = False) -> Cursor:
     """Send SQL and return the result of its last statement, or hang up and raise at the deadline.
 
     It never cancels: that would end a commit's wait for the synchronous standby, and report a success. With quote, the
@@ -193,13 +192,9 @@ async def _send(connection: Connection, sql: str, values: tuple[object, ...] = (
         with suppress(OSError, psycopg.Error), socket.socket(fileno=socket.dup(connection.fileno())) as copy:
             copy.shutdown(socket.SHUT_RDWR)
 
-    cursor_class = psycopg.AsyncClientCursor if quote else psycopg.AsyncCursor
-    cursor = cursor_class(connection, row_factory=tuple_row)  # a handler may have changed the factories
-    if connection.pgconn.parameter_status(b"client_encoding") == b"SQL_ASCII":
-        cursor.adapters.register_loader("text", _TextLoader)
     deadline = asyncio.get_running_loop().call_later(_DEADLINE_SECONDS, hang_up)
     try:
-        await cursor.execute(sql, values or None)
+        cursor = await _adapters.execute(connection, sql, values, quote=quote)
     except psycopg.Error:
         if not is_late:
             raise

@@ -16,7 +16,7 @@ class PermanentError(Exception):
 
 
 class SetupError(Exception):
-    """The error with which `serve` refuses tables or a JetStream consumer that could lose or double an effect."""
+    """The error with which `serve` refuses tables, a JetStream consumer or a library that it cannot use safely."""
 
 
 class AttemptError(Exception):

@@ -2,16 +2,17 @@
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from ._adapters import as_bytes
 from ._message import Message
 
 # The columns that inbox_dead and inbox_held share, for `to_row` and for `from_row`.
 COLUMNS = "event_id, stream, stream_sequence, subject, headers, payload"
-SELECTED = "event_id, stream, stream_sequence, subject, headers::text, payload"
+SELECTED = ", ".join([*map(as_bytes, ("event_id", "stream", "subject", "headers")), "stream_sequence", "payload"])
 
 _TIME = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,6})\d*)?(Z|[+-]\d\d:\d\d)")
 
@@ -50,12 +51,14 @@ class Event:
         return Message(id=self.id, subject=self.subject, headers=dict(self.headers), data=self.payload)
 
     def to_row(self) -> tuple[object, ...]:
-        headers = json.dumps({storable(name): [storable(value)] for name, value in self.headers.items()})
+        lists = {storable(name): [storable(value)] for name, value in self.headers.items()}
+        headers = json.dumps(lists, ensure_ascii=False)  # in SQL_ASCII, jsonb refuses Unicode escapes
         return self.id, self.stream, self.sequence, storable(self.subject), headers, self.payload
 
     @classmethod
-    def from_row(cls, row: tuple[Any, ...]) -> "Event":
-        event_id, stream, sequence, subject, stored_headers, payload = row
+    def from_row(cls, row: tuple[Any, ...], decode: Callable[[bytes], str]) -> "Event":
+        event_id, stream, subject, stored_headers = map(decode, row[:4])
+        sequence, payload = row[4:]
         headers = {name: values[0] for name, values in (json.loads(stored_headers) or {}).items() if values}
         return cls(event_id, stream, sequence, subject, headers, payload)
 

@@ -13,6 +13,7 @@ from typing import Any
 
 import psycopg
 
+from ._adapters import as_bytes
 from ._config import Config
 from ._database import Database
 from ._event import parse_time
@@ -23,7 +24,7 @@ log = logging.getLogger("relay_inbox")
 _MAY_RECORD = """SELECT bool_and(has_table_privilege(attrelid, privilege))
     FROM pg_attribute, unnest('{SELECT,INSERT,UPDATE}'::text[]) privilege
     WHERE attrelid = to_regclass('inbox_consumers') AND attname = 'history'"""
-_LOAD = "SELECT (SELECT history::text FROM inbox_consumers WHERE stream = %s AND durable = %s)"
+_LOAD = f"SELECT (SELECT {as_bytes('history')} FROM inbox_consumers WHERE stream = %s AND durable = %s)"
 _SAVE = """INSERT INTO inbox_consumers AS c (stream, durable, consumer, history) VALUES (%s, %s, %s, %s::jsonb)
     ON CONFLICT (stream, durable) DO UPDATE SET consumer = excluded.consumer, history = excluded.history
     WHERE c.history IS NOT DISTINCT FROM %s::jsonb"""
@@ -67,12 +68,14 @@ class History:
     async def _save(self, db: Database, info: Any) -> bool:
         """Load, update and save the history, and return False if another replica has changed the row meanwhile."""
         config = self._config
-        (column,) = await db.row(_LOAD, config.stream, config.name)
+        (data,) = await db.row(_LOAD, config.stream, config.name)
+        column = None if data is None else db.decode(data)
         stored = json.loads(column or "null") or {}
         history = _updated(stored, info, list(config.handlers), self._former_filter)
         if history == stored:
             return True
-        saved = await db.execute(_SAVE, config.stream, config.name, config.name, json.dumps(history), column)
+        text = json.dumps(history, ensure_ascii=False)  # in SQL_ASCII, jsonb refuses Unicode escapes
+        saved = await db.execute(_SAVE, config.stream, config.name, config.name, text, column)
         return saved.rowcount == 1
 
     def _warn(self, reason: str) -> None:

@@ -3,16 +3,19 @@
 import asyncio
 import logging
 from dataclasses import replace
+from functools import partial
 
 from ._access import Access
 from ._attempt import call_handler
-from ._claims import Claims, Turn
+from ._claim_statement import Turn
+from ._claims import Claims
 from ._config import Config
 from ._connection import Connection
 from ._database import Database
-from ._dead import DeadLetters
+from ._dead import DeadLetters, Request
 from ._errors import AttemptError, PermanentError
 from ._event import Event
+from ._locks import outwait_locks, short_waits
 from ._start import Exclusion
 from ._subjects import covers
 
@@ -38,11 +41,11 @@ class Inbox:
     """
 
     def __init__(self, config: Config, db: Database, access: Access) -> None:
+        self.claims = Claims(config.name, db, access)
+        self.dead = DeadLetters(config, db, access)
         self._config = config
         self._db = db
         self._access = access
-        self._claims = Claims(config.name, db, access)
-        self._dead = DeadLetters(config, db)
         self._last_reason = ""
 
     async def settle(self, event: Event, attempt: int, turn: Turn) -> bool:
@@ -53,40 +56,40 @@ class Inbox:
         try:
             await self._attempt(event, turn)
         except AttemptError as failure:
-            is_last = self._config.attempts is not None and attempt >= self._config.attempts
-            if not (failure.permanent or is_last):
+            has_no_attempt_left = self._config.attempts is not None and attempt >= self._config.attempts
+            is_last = failure.permanent or has_no_attempt_left
+            # The failure has ended its session, so another replica may have claimed the event meanwhile.
+            set_aside = partial(self._set_aside, event, attempt, failure)
+            is_set_aside = is_last and await outwait_locks(set_aside, self._config.stop, event.label)
+            if not is_set_aside:
                 self._log_failure(event, attempt, failure)
-                return False
-            await self._set_aside(event, attempt, failure)
+            return is_set_aside
         return True
 
     async def skip(self, event: Event, exclusion: Exclusion) -> None:
         """Record an event that precedes the service's start as processed, without calling its handler."""
         is_discarded = exclusion is Exclusion.REPAIRED_HISTORY and self._access.discards
         async with self._db.bookkeeping():
-            claimed_id = await self._claims.claim(event)
+            claimed_id = await self.claims.claim(event)
             if claimed_id and is_discarded:
                 await self._db.execute(_DISCARD, self._config.name, claimed_id)
 
-    async def retry_dead_letter(self) -> bool:
-        """Retry the oldest dead letter for which that is requested, or return False if there is none."""
-        event_id = await self._dead.find_request()
-        if event_id is None:
-            return False
-        label = f"event_id={event_id!r}"
+    async def retry(self, request: Request) -> str | None:
+        """Make one attempt at a request's dead letter, and return the reason if that fails, which it also logs."""
+        label = request.label
         try:
             async with self._db.transaction() as (tx, _):
-                if event := await self._dead.take_request(event_id):
+                if event := await self.dead.take_request(request):
                     label = event.label
                     await self._retry(tx, event)
         except AttemptError as failure:
             reason = str(failure)
-            await self._dead.end_request(event_id, reason)
             log.error("an event stays a dead letter: %s reason=%r", label, reason, exc_info=_trace_of(failure))
-        return True
+            return reason
+        return None
 
     async def _attempt(self, event: Event, turn: Turn) -> None:
-        async with self._claims.transaction(event, turn) as (tx, claimed_id):
+        async with self.claims.transaction(event, turn) as (tx, claimed_id):
             if claimed_id is None:
                 return
             if claimed_id != event.id:
@@ -119,11 +122,12 @@ class Inbox:
         """Store a failed event as a dead letter, unless its id has been recorded meanwhile."""
         reason = str(failure)
         async with self._db.bookkeeping():
-            claimed_id = await self._claims.claim(event)
+            async with short_waits(self._db):
+                claimed_id = await self.claims.claim(event)
             if claimed_id is None:
                 return
             dead = replace(event, id=claimed_id)
-            await self._dead.store(dead, reason, attempt)
+            await self.dead.store(dead, reason, attempt)
         log.error("an event is a dead letter: %s reason=%r", dead.label, reason, exc_info=_trace_of(failure))
 
     def _log_failure(self, event: Event, attempt: int, failure: AttemptError) -> None:

@@ -91,10 +91,10 @@ async def _call_in_thread(function: Callable[[], object]) -> object:
 def _parameters_of(url: object) -> dict[str, Any]:
     """Turn a database URL into psycopg's parameters, with defaults, or raise ValueError if it is malformed."""
     malformed = ValueError("database_url: want postgres://USER:PASSWORD@HOST/DATABASE, with a percent-encoded password")
-    if not (isinstance(url, str) and url):
+    if not (isinstance(url, str) and url.strip()):
         raise malformed
     try:
-        parameters = conninfo_to_dict(url)
+        parameters = conninfo_to_dict(url.strip())
     except (psycopg.Error, ValueError):
         raise malformed from None
     # An unescaped @ or / moves a part of the password into these, which the log would show.

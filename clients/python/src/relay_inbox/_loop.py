@@ -1,6 +1,8 @@
 """The way of an event, from JetStream or from its queue to its ack. A replica runs `concurrency` of these loops."""
 
 import asyncio
+import secrets
+import time
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -18,6 +20,10 @@ from ._prune import Pruner
 from ._queues import Backlog, Queues, Row
 
 _PAUSE_SECONDS = 1  # after a failed attempt, and while the queues are full
+# A loop that has failed stays away from its event for this long, so that a waiting replica gets the next attempt.
+# It exceeds both the delay of a nak and the time between the searches of an idle replica.
+_YIELD_SECONDS = 1.1
+_YIELD_ROW_EVERY_SECONDS = 10
 
 
 @dataclass(frozen=True)
@@ -46,6 +52,13 @@ class Loop:
         self._queues = Queues(config, db, replica.checks.access, replica.backlog)
         self._pruner = Pruner(config.name, age, db, replica.consumer) if age and prunes else None
         self._in_work: Event | None = None  # for the log of an outage
+        self._next_yield = 0.0
+
+    async def rehearse(self) -> None:
+        """Send the statements that each event needs, and leave nothing behind. It raises if PostgreSQL refuses one."""
+        event = Event(f"probe {secrets.token_hex(6)}", self._replica.config.stream, 0, "", {}, b"")
+        await self._inbox.claims.rehearse(event, self._queues.turn_of(event))
+        await self._queues.rehearse()
 
     async def run(self) -> None:
         while not self._stop.is_set():
@@ -79,6 +92,7 @@ class Loop:
         elif row := await self._queues.take():
             await self._handle_row(row)
         elif self._replica.backlog.is_full():
+            await self._queues.warn_of_full_table()
             await asyncio.sleep(_PAUSE_SECONDS)
         elif delivery := await deliveries.fetch():
             await self._handle_delivery(delivery)
@@ -105,8 +119,10 @@ class Loop:
         event = delivery.event
         if await delivery.keep_during(self._inbox.settle(event, delivery.attempt, self._queues.turn_of(event))):
             await delivery.ack()
-        else:
-            await delivery.nak(_PAUSE_SECONDS)
+            return
+        await delivery.nak(_PAUSE_SECONDS)
+        if self._replica.consumer.keeps_order:  # otherwise the pause would delay the other events
+            await asyncio.sleep(_YIELD_SECONDS)
 
     async def _hold(self, delivery: Delivery) -> None:
         """Store a fetched event in its aggregate's queue, ack it, and handle a free first row of some queue."""
@@ -124,7 +140,17 @@ class Loop:
                 await self._queues.delete(row)
             else:
                 await self._queues.put_back(row, _PAUSE_SECONDS)
+                await self._yield_row()
         except OutOfTurnError:
             self._queues.look_again(row)
         finally:
             self._queues.release(row)
+
+    async def _yield_row(self) -> None:
+        """Leave a failed row to the other replicas for a moment, at most once in ten seconds.
+
+        After each quick failure, that would double the time until the event becomes a dead letter.
+        """
+        if time.monotonic() >= self._next_yield:
+            self._next_yield = time.monotonic() + _YIELD_ROW_EVERY_SECONDS
+            await asyncio.sleep(_YIELD_SECONDS)

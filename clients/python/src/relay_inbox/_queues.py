@@ -7,41 +7,38 @@ marks it as taken. That only saves work: if two loops get one row, the second cl
 
 import asyncio
 import hashlib
+import logging
 import time
 from dataclasses import dataclass, field
 from typing import Any
 
 from ._access import Access
-from ._claims import ANY_TIME, Turn
+from ._adapters import as_bytes
+from ._claim_statement import ANY_TIME, BY_KEY, Turn, with_row_lock, without_queue
 from ._config import Config
 from ._database import Database
 from ._event import COLUMNS, SELECTED, Event, storable
 
+log = logging.getLogger("relay_inbox")
+
 _MOST_ROWS = 1000  # a longer backlog stays in the stream, where relay status sees it
 _KEY_LENGTH = 200  # characters; aggregates that begin alike share a queue
+_WARN_EVERY_SECONDS = 300
 
 _SERVICE = "WHERE consumer = %s AND stream = %s"
 _QUEUE = f"{_SERVICE} AND aggregate_id = %s"
 _ROW = f"{_QUEUE} AND place = %s AND event_id = %s"  # a failover can issue a place again
 _FIRST = f"FROM inbox_held {_QUEUE} ORDER BY place LIMIT 1"
-_TAKEN = f"aggregate_id, place, attempts, {SELECTED}"
+_TAKEN = f"{as_bytes('aggregate_id')}, place, attempts, {SELECTED}"
 # This skips the rows that other loops have locked. It reserves no row, because its lock ends with the statement.
 _IS_FREE = "pg_try_advisory_xact_lock(%s # place)"
-# The table is usually empty, so its statistics do not make the planner prefer the index that has the aggregate.
-# With enable_sort off, an unavoidable sort, as in a row policy, can cost enough to trigger JIT for each statement.
-_BY_KEY = "SET LOCAL enable_sort = off; SET LOCAL jit = off"
 # An index scan would fetch a page for each dead row, whereas the other scans read each page once.
 _BY_PAGE = "SET LOCAL enable_indexscan = off"
 
-# This query returns a row if an aggregate has no queue.
-# It runs in the handler's transaction, so it resets enable_sort and jit, with NULL. Its WITH only locks
-# processed_events first, as a migration of the inbox's tables does, with which it could otherwise deadlock.
-_HAS_NO_QUEUE = f"""WITH locked AS (SELECT FROM processed_events)
-    SELECT set_config('enable_sort', NULL, true), set_config('jit', NULL, true) WHERE (SELECT place {_FIRST}) IS NULL"""
 # A second delivery writes too, so that its commit also waits for a synchronous standby.
 _STORE = f"""INSERT INTO inbox_held AS h (consumer, aggregate_id, {COLUMNS}) VALUES (%s, %s, %s, %s, %s, %s, %s::jsonb, %s)
     ON CONFLICT (consumer, event_id, stream, stream_sequence) DO UPDATE SET attempts = h.attempts"""
-_TAKE_FIRST = f"{_BY_KEY}; SELECT {_TAKEN} FROM (SELECT * {_FIRST}) front WHERE {_IS_FREE}"
+_TAKE_FIRST = f"{BY_KEY}; SELECT {_TAKEN} FROM (SELECT * {_FIRST}) front WHERE {_IS_FREE}"
 # The fewest failures come first, because a failing event may depend on one of another aggregate.
 # A row that is less than a second old is left to the loop that has stored it.
 _SEARCH = f"""{_BY_PAGE};
@@ -51,9 +48,10 @@ _SEARCH = f"""{_BY_PAGE};
         AND place <> ALL (%s::bigint[]) ORDER BY attempts, place)
     SELECT * FROM (SELECT count(*) FROM queued) backlog LEFT JOIN (SELECT {_TAKEN} FROM inbox_held
         WHERE ctid = (SELECT tid FROM ranked WHERE {_IS_FREE} LIMIT 1)) front ON true"""
-_LOCK = "SELECT WHERE pg_try_advisory_xact_lock(%s)"
+_LARGEST = f"""{_BY_PAGE}; SELECT {as_bytes("aggregate_id")}, count(*) FROM inbox_held {_SERVICE}
+    GROUP BY aggregate_id ORDER BY count(*) DESC LIMIT 1"""
 # The deletion need not wait for the disk: a row that comes back after a crash is a duplicate.
-_DELETE = f"SET LOCAL synchronous_commit = off; DELETE FROM inbox_held {_ROW}; {_BY_KEY}; SELECT place {_FIRST}"
+_DELETE = f"SET LOCAL synchronous_commit = off; DELETE FROM inbox_held {_ROW}; {BY_KEY}; SELECT place {_FIRST}"
 # due_at stays the time of arrival, so that InboxHeldEvents sees an event that keeps failing.
 # Another replica can repeat an attempt before it is counted, which must not bring the dead letter forward.
 _COUNT_FAILURE = f"UPDATE inbox_held SET attempts = greatest(attempts, %s) {_ROW}"
@@ -65,6 +63,7 @@ class Backlog:
 
     rows: int = 0  # as the latest search has counted them, with this replica's changes since
     next_search: float = 0
+    next_warning: float = 0
     # The places of the rows that this replica's loops are working on.
     # Their locks are not enough: a failure ends its session, and with it the row's lock.
     in_work: set[int] = field(default_factory=set)
@@ -92,6 +91,7 @@ class Queues:
 
     def __init__(self, config: Config, db: Database, access: Access, backlog: Backlog) -> None:
         self._name = config.name
+        self._stream = config.stream
         self._service = (config.name, config.stream)
         self._begins_queues = config.concurrency > 1
         # A row's lock is this XOR its place, in both languages.
@@ -106,7 +106,7 @@ class Queues:
         """Return the condition for handling an event straight from JetStream: that its aggregate has no queue."""
         if not self._access.queues:
             return ANY_TIME
-        return Turn(_HAS_NO_QUEUE, (*self._service, _queue_of(event)), settings=(_BY_KEY,))
+        return without_queue(self._stream, _queue_of(event))
 
     async def store(self, event: Event) -> None:
         queue = _queue_of(event)
@@ -142,7 +142,7 @@ class Queues:
         The lock keeps other loops from the row. The pause also occupies this loop, which bounds the failing events.
         """
         async with self._db.bookkeeping():
-            await self._db.execute(row.lock.sql, *row.lock.values)
+            await self._db.execute(row.lock.sql, **row.lock.values)
             await asyncio.sleep(pause)
             await self._db.execute(_COUNT_FAILURE, row.attempt, *self._service, row.queue, row.place, row.event.id)
         self.search_next()
@@ -158,6 +158,27 @@ class Queues:
         """Make this loop search all queues, and fetch from JetStream only once no first row is free."""
         self._must_search = True
 
+    async def rehearse(self) -> None:
+        """Send the search of all queues, if this replica ever does, and take no row. The search writes nothing."""
+        if self._may_have_rows():
+            await self._search()
+
+    async def warn_of_full_table(self) -> None:
+        """Log every five minutes that the rows stop the fetching, and name the largest queue."""
+        if time.monotonic() < self._backlog.next_warning:
+            return
+        self._backlog.next_warning = time.monotonic() + _WARN_EVERY_SECONDS
+        if largest := await self._db.row(_LARGEST, *self._service):
+            queue, rows = largest
+            log.warning(
+                "inbox_held is full, so no new event is fetched; the largest queue has aggregate_id=%r rows=%d",
+                self._db.decode(queue),
+                rows,
+            )
+
+    def _may_have_rows(self) -> bool:
+        return self._begins_queues or bool(self._access.queues)
+
     async def _find(self) -> Row | None:
         """Return a free first row, from the queue that this loop has last touched, or else from a search that is due.
 
@@ -168,14 +189,14 @@ class Queues:
         if queue is not None and (found := await self._db.row(_TAKE_FIRST, *self._service, queue, self._locks)):
             return self._row_of(found)
         is_due = self._must_search or time.monotonic() >= self._backlog.next_search
-        may_have_rows = self._begins_queues or self._access.queues
-        return await self._search() if is_due and may_have_rows else None
+        return await self._search() if is_due and self._may_have_rows() else None
 
     async def _search(self) -> Row | None:
         """Search all queues for a free first row, count their rows, and schedule the next search."""
         began = time.monotonic()
         self._backlog.next_search = began + _search_interval(0)  # so the other loops do not search meanwhile
-        rows, *found = await self._db.row(_SEARCH, *self._service, list(self._backlog.in_work), self._locks)
+        in_work = "{" + ",".join(map(str, self._backlog.in_work)) + "}"
+        rows, *found = await self._db.row(_SEARCH, *self._service, in_work, self._locks)
         now = time.monotonic()
         self._backlog.next_search = now + _search_interval(now - began)
         self._backlog.rows = rows
@@ -185,8 +206,8 @@ class Queues:
 
     def _row_of(self, found: tuple[Any, ...]) -> Row:
         queue, place, failures = found[:3]
-        lock = Turn(_LOCK, (self._locks ^ place,))
-        return Row(queue, place, failures + 1, lock, Event.from_row(found[3:]))
+        event = Event.from_row(found[3:], self._db.decode)
+        return Row(self._db.decode(queue), place, failures + 1, with_row_lock(self._locks ^ place), event)
 
 
 def _queue_of(event: Event) -> str:

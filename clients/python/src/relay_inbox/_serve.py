@@ -60,14 +60,14 @@ async def serve(
             fixed time.
         prune_older_than: The age at which the ids of handled events are deleted, or None to keep them.
         nats_options: Further arguments of nats.connect, such as user, password and tls.
-        on_ready: A function, sync or async, that is called once, when both servers have first answered. Its error ends
-            serve.
+        on_ready: A function, sync or async, that is called once, when both servers have first answered and
+            PostgreSQL has accepted a claim. Its error ends serve.
         stop: The asyncio.Event that stops the service. Once it is set, serve finishes the events in flight and returns.
             If serve is cancelled instead, those events are delivered again.
 
     Raises:
         TypeError, ValueError: An argument is wrong.
-        SetupError: The tables or the JetStream consumer are unusable.
+        SetupError: The tables, the JetStream consumer or an installed library are unusable.
         ConnectionError: NATS has closed the connection for good, for example after a new password.
     """
     try:
@@ -94,21 +94,23 @@ async def _run(config: Config, login: Login, broker: Broker) -> None:
     databases = [Database(login, config.timeout) for _ in range(config.concurrency)]
     outages = Outages(config, broker, databases)
     replica = Replica(config, broker, consumer, Checks(config, consumer), outages, Backlog())
+    loops = [Loop(replica, db, prunes=db is databases[0]) for db in databases]
     try:
-        await run_until(config.stop, _get_ready(replica, databases[0]))
-        await run_all(Loop(replica, db, prunes=db is databases[0]).run() for db in databases)
+        await run_until(config.stop, _get_ready(replica, databases[0], loops[0]))
+        await run_all(loop.run() for loop in loops)
     finally:
         for db in databases:
             await db.close()
         await broker.close()
 
 
-async def _get_ready(replica: Replica, db: Database) -> None:
-    """Wait until both servers have answered, and tell the application."""
+async def _get_ready(replica: Replica, db: Database, loop: Loop) -> None:
+    """Wait until both servers have answered and PostgreSQL accepts a loop's statements, and then call on_ready."""
     await replica.broker.connect()
     while True:
         try:
             await replica.checks.prepare(db)
+            await loop.rehearse()
             break
         except OUTAGES as err:
             await replica.outages.pause(db, err)
