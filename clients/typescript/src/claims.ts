@@ -5,7 +5,7 @@ import type { Access } from "./access.js";
 import { ANY_TIME, claimStatement, type Turn } from "./claim_statement.js";
 import { type Database, OutOfTurnError } from "./database.js";
 import { type Event, isRepaired } from "./event.js";
-import { collide, fingerprintOf, qualifiedId } from "./fingerprint.js";
+import { fingerprintOf, substituteOf } from "./fingerprint.js";
 
 const KEY = "WHERE consumer = $1 AND event_id = $2";
 const READ_FINGERPRINT = `SELECT encode(fingerprint, 'hex') AS hex FROM processed_events ${KEY}`;
@@ -66,7 +66,7 @@ export class Claims {
   /**
    * Records an event's id in the open transaction, and returns the recorded id, or nothing for a duplicate.
    *
-   * The recorded id is a substitute if another source has used the event's own id.
+   * The recorded id is a substitute if a different event has used the event's own id.
    */
   async claim(event: Event): Promise<string | undefined> {
     const fingerprint = this.#fingerprintOf(event);
@@ -75,16 +75,17 @@ export class Claims {
   }
 
   /**
-   * Decides whether an event whose id is already recorded is a duplicate, or a new event of another source.
+   * Decides whether an event whose id is already recorded is a duplicate, or a new event with the same id.
    *
    * It returns nothing for a duplicate, and otherwise the substitute id that it has claimed.
    */
   async #resolveConflict(event: Event, fingerprint?: Buffer): Promise<string | undefined> {
-    await this.#renew(event, event.id);
-    if (fingerprint && collide(fingerprint, await this.#storedFingerprint(event))) {
-      const substitute = qualifiedId(event);
+    const substitute = fingerprint && substituteOf(event, fingerprint, await this.#storedFingerprint(event));
+    // Without the plain id's claim, a collision would pass for a lost effect, and its redelivery for a new event.
+    if (substitute || isRepaired(event)) await this.#renew(event.id);
+    if (substitute) {
       if (await this.#insert(substitute)) return substitute;
-      await this.#renew(event, substitute);
+      if (isRepaired(event)) await this.#renew(substitute);
     }
     const hasStandby = await this.#db.row(LOCK_IF_STANDBY, `relay inbox ${this.#name} ${event.id}`);
     if (hasStandby) await this.#db.query(WRITE_WAL);
@@ -97,13 +98,9 @@ export class Claims {
     return Boolean(row?.inserted);
   }
 
-  /**
-   * Moves a recorded id's processed_at to now if the event is a repair's copy.
-   *
-   * A prune must keep the id for as long as the stream keeps that copy.
-   */
-  async #renew(event: Event, id: string): Promise<void> {
-    if (isRepaired(event) && this.#access.renewals) await this.#db.query(RENEW, this.#name, id);
+  /** Moves a recorded id's processed_at to now, so that the id outlives the new message in the stream. */
+  async #renew(id: string): Promise<void> {
+    if (this.#access.renewals) await this.#db.query(RENEW, this.#name, id);
   }
 
   #fingerprintOf(event: Event): Buffer | undefined {

@@ -1,4 +1,4 @@
-// Tells apart two events to which different sources have given one id. The bytes are those that Go stores.
+// Tells apart two events that have the same id. The bytes are those that Go stores.
 
 import { aggregateOf, committedAt, type Event, headerOf, isRepaired, storable } from "./event.js";
 
@@ -10,6 +10,7 @@ const SIZE = 24;
 
 const POSITION = /^([^ @]+)@([^ ]+) [0-9a-f]{1,8}\/[0-9a-f]{1,8} \d+$/i;
 const UUID = /^(?=.{36}$)[0-9a-f]*(-[0-9a-f]*){4}$/i;
+const SERIAL = /^[0-9]+$/;
 
 /**
  * Returns the bytes that identify an event's source, content and commit, or nothing if it gets no fingerprint.
@@ -27,16 +28,23 @@ export function fingerprintOf(event: Event): Buffer | undefined {
 }
 
 /**
- * Tells whether two fingerprints under one id belong to different events.
+ * Returns the id under which to record an event if its own id belongs to a different event, and otherwise nothing.
  *
- * A source's own ids are unique. The same event can come from another slot, with the same content and commit.
+ * own is the event's fingerprint, and stored is the one that is recorded with its id.
  */
-export function collide(own: Buffer, stored: Buffer): boolean {
-  if (stored.length !== SIZE) return false;
+export function substituteOf(event: Event, own: Buffer, stored: Buffer): string | undefined {
+  if (stored.length !== SIZE) return undefined;
   const differs = (offset: number): boolean => own.readBigInt64BE(offset) !== stored.readBigInt64BE(offset);
-  const areTimed = own.readBigInt64BE(COMMITTED) !== 0n && stored.readBigInt64BE(COMMITTED) !== 0n;
-  const isOtherCommit = areTimed && differs(COMMITTED);
-  return differs(SOURCE) && (differs(CONTENT) || isOtherCommit);
+  const isOtherCommit = own.readBigInt64BE(COMMITTED) !== 0n && differs(COMMITTED);
+  if (differs(SOURCE)) {
+    // The same event can come from another slot, with the same content and commit.
+    const isOtherEvent = differs(CONTENT) || (isOtherCommit && stored.readBigInt64BE(COMMITTED) !== 0n);
+    return isOtherEvent ? qualifiedId(event) : undefined;
+  }
+  // A source repeats an id by accident only if its sequence begins again. A row that is sent again keeps its content,
+  // and a repair's copy, which has no time, can be of a row that was updated.
+  const isReissued = SERIAL.test(event.id) && differs(CONTENT) && isOtherCommit;
+  return isReissued ? `${qualifiedId(event)} ${own.toString("hex", CONTENT, COMMITTED)}` : undefined;
 }
 
 /** Returns the id under which an event is recorded if another source has used its id first. */

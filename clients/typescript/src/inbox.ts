@@ -10,6 +10,7 @@ import type { Database } from "./database.js";
 import { DeadLetters, labelOfRequest, type Request } from "./dead.js";
 import { AttemptError, PermanentError } from "./errors.js";
 import { committedAt, type Event, headerOf, labelOf, microsOf } from "./event.js";
+import { qualifiedId } from "./fingerprint.js";
 import { outwaitLocks, withShortWaits } from "./locks.js";
 import { messageOf } from "./message.js";
 import type { Exclusion } from "./start.js";
@@ -25,6 +26,9 @@ const NO_HANDLER = "no handler for the event's subject: run relay inbox retry on
 const collision = (id: string): string =>
   `another source has issued the id "${id}" for a different event: give each source a name of its own, ` +
   "or ids that are UUIDs; a retry handles this one as an event of its own";
+const reissued = (id: string): string =>
+  `the id "${id}" has come again with other content: retry this event if the ids have begun again, ` +
+  "and discard it if its row was changed and sent again";
 
 /** Runs the handlers of events and of retried dead letters, and decides what becomes of a failure. One loop owns it. */
 export class Inbox {
@@ -92,7 +96,9 @@ export class Inbox {
 
   async #attempt(client: pg.Client, event: Event, claimedId: string | undefined): Promise<void> {
     if (claimedId === undefined) return;
-    if (claimedId !== event.id) throw permanent(collision(event.id));
+    if (claimedId !== event.id) {
+      throw permanent(claimedId === qualifiedId(event) ? collision(event.id) : reissued(event.id));
+    }
     if (event.id !== headerOf(event, "Nats-Msg-Id")) throw permanent(NO_ID);
     await this.#apply(client, event);
   }

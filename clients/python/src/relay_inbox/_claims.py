@@ -8,7 +8,7 @@ from ._claim_statement import ANY_TIME, Turn, claim_statement
 from ._connection import Connection
 from ._database import Database, OutOfTurnError
 from ._event import Event
-from ._fingerprint import collide, fingerprint_of, qualified_id
+from ._fingerprint import fingerprint_of, substitute_of
 
 _KEY = "WHERE consumer = %s AND event_id = %s"
 _READ_FINGERPRINT = f"SELECT fingerprint FROM processed_events {_KEY}"
@@ -57,23 +57,26 @@ class Claims:
     async def claim(self, event: Event) -> str | None:
         """Record an event's id in the open transaction, and return the recorded id, or None for a duplicate.
 
-        The recorded id is a substitute if another source has used the event's own id.
+        The recorded id is a substitute if a different event has used the event's own id.
         """
         fingerprint = self._fingerprint_of(event)
         is_new = await self._insert(event.id, fingerprint)
         return event.id if is_new else await self._resolve_conflict(event, fingerprint)
 
     async def _resolve_conflict(self, event: Event, fingerprint: bytes | None) -> str | None:
-        """Decide whether an event whose id is already recorded is a duplicate, or a new event of another source.
+        """Decide whether an event whose id is already recorded is a duplicate, or a new event with the same id.
 
         Return None for a duplicate, and otherwise the substitute id that it has claimed.
         """
-        await self._renew(event, event.id)
-        if fingerprint and collide(fingerprint, await self._stored_fingerprint(event)):
-            substitute = qualified_id(event)
+        substitute = substitute_of(event, fingerprint, await self._stored_fingerprint(event)) if fingerprint else None
+        # Without the plain id's claim, a collision would pass for a lost effect, and its redelivery for a new event.
+        if substitute or event.is_repaired:
+            await self._renew(event.id)
+        if substitute:
             if await self._insert(substitute, None):
                 return substitute
-            await self._renew(event, substitute)
+            if event.is_repaired:
+                await self._renew(substitute)
         has_standby = await self._db.row(_LOCK_IF_STANDBY, f"relay inbox {self._name} {event.id}")
         if has_standby:
             await self._db.execute(_WRITE_WAL)
@@ -85,12 +88,9 @@ class Claims:
         (inserted,) = await self._db.row(sql, **values)
         return bool(inserted)
 
-    async def _renew(self, event: Event, event_id: str) -> None:
-        """Move a recorded id's processed_at to now if the event is a repair's copy.
-
-        A prune must keep the id for as long as the stream keeps that copy.
-        """
-        if event.is_repaired and self._access.renewals:
+    async def _renew(self, event_id: str) -> None:
+        """Move a recorded id's processed_at to now, so that the id outlives the new message in the stream."""
+        if self._access.renewals:
             await self._db.execute(_RENEW, self._name, event_id)
 
     def _fingerprint_of(self, event: Event) -> bytes | None:

@@ -1,4 +1,4 @@
-"""Tells apart two events to which different sources have given one id. The bytes are those that Go stores."""
+"""Tells apart two events that have the same id. The bytes are those that Go stores."""
 
 import re
 import struct
@@ -9,6 +9,7 @@ from ._event import Event, storable
 _LAYOUT = struct.Struct(">QQq")  # the hashes of source and content, and the commit in microseconds or 0
 _POSITION = re.compile(r"([^ @]+)@([^ ]+) [0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8} [0-9]+")
 _UUID = re.compile(r"(?=.{36}$)[0-9A-Fa-f]*(-[0-9A-Fa-f]*){4}")
+_SERIAL = re.compile(r"[0-9]+")
 _EPOCH = datetime.fromtimestamp(0, timezone.utc)
 
 
@@ -26,17 +27,25 @@ def fingerprint_of(event: Event) -> bytes | None:
     return _LAYOUT.pack(source, content, committed)
 
 
-def collide(own: bytes, stored: bytes | None) -> bool:
-    """Tell whether two fingerprints under one id belong to different events.
+def substitute_of(event: Event, own: bytes, stored: bytes | None) -> str | None:
+    """Return the id under which to record an event if its own id belongs to a different event, and otherwise None.
 
-    A source's own ids are unique. The same event can come from another slot, with the same content and commit.
+    own is the event's fingerprint, and stored is the one that is recorded with its id.
     """
     if stored is None or len(stored) != _LAYOUT.size:
-        return False
+        return None
     source, content, committed = _LAYOUT.unpack(own)
     other_source, other_content, other_committed = _LAYOUT.unpack(stored)
-    is_other_commit = 0 not in (committed, other_committed) and committed != other_committed
-    return bool(source != other_source and (content != other_content or is_other_commit))
+    is_other_content = content != other_content
+    is_other_commit = committed not in (0, other_committed)
+    if source != other_source:
+        # The same event can come from another slot, with the same content and commit.
+        is_other_event = is_other_content or (is_other_commit and other_committed != 0)
+        return qualified_id(event) if is_other_event else None
+    # A source repeats an id by accident only if its sequence begins again. A row that is sent again keeps its content,
+    # and a repair's copy, which has no time, can be of a row that was updated.
+    is_reissued = _SERIAL.fullmatch(event.id) and is_other_content and is_other_commit
+    return f"{qualified_id(event)} {content:016x}" if is_reissued else None
 
 
 def qualified_id(event: Event) -> str:

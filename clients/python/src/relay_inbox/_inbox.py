@@ -15,6 +15,7 @@ from ._database import Database
 from ._dead import DeadLetters, Request
 from ._errors import AttemptError, PermanentError
 from ._event import Event
+from ._fingerprint import qualified_id
 from ._locks import outwait_locks, short_waits
 from ._start import Exclusion
 from ._subjects import covers
@@ -31,6 +32,10 @@ _NO_HANDLER = "no handler for the event's subject: run relay inbox retry once ea
 _COLLISION = (
     'another source has issued the id "{}" for a different event: give each source a name of its own, '
     "or ids that are UUIDs; a retry handles this one as an event of its own"
+)
+_REISSUED = (
+    'the id "{}" has come again with other content: retry this event if the ids have begun again, '
+    "and discard it if its row was changed and sent again"
 )
 
 
@@ -93,7 +98,8 @@ class Inbox:
             if claimed_id is None:
                 return
             if claimed_id != event.id:
-                raise AttemptError(_COLLISION.format(event.id)) from PermanentError()
+                reason = _COLLISION if claimed_id == qualified_id(event) else _REISSUED
+                raise AttemptError(reason.format(event.id)) from PermanentError()
             if event.id != event.headers.get("Nats-Msg-Id"):
                 raise AttemptError(_NO_ID) from PermanentError()
             await self._apply(tx, event)
