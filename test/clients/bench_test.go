@@ -47,7 +47,7 @@ func BenchmarkRates(b *testing.B) {
 // BenchmarkDefault shows what the guards cost a service without concurrency, against the first release of the packages:
 // TMPDIR=/var/tmp go test ./test/clients -run '^$' -bench Default -benchtime 15x
 func BenchmarkDefault(b *testing.B) {
-	first := unpackFirstPackages(b)
+	first := unpackPackages(b, "0.14.0")
 	released := map[string]program{"python": first.python(b), "typescript": first.typescript(b)}
 	for language, service := range benchServices(b) {
 		b.Run(language, func(b *testing.B) {

@@ -76,6 +76,17 @@ func (o *operator) restart(env ...string) *sandbox.Process {
 	return o.add(env...)
 }
 
+// leaveRowsBehind lets a concurrent replica store and ack what emit commits, and kills it before any of that has an effect.
+func (o *operator) leaveRowsBehind(emit func(), env ...string) {
+	o.T.Helper()
+	replica := o.add(append(env, "CONCURRENCY=4", "WORK_MS=3600000", "TIMEOUT=3600")...)
+	emit()
+	o.awaitAcks()
+	o.Must(replica.Kill())
+	o.running = o.running[:len(o.running)-1]
+	o.Await(`EXISTS (SELECT FROM inbox_held)`)
+}
+
 // emit commits events of three aggregates in one transaction, and waits until a running relay has stored them.
 func (o *operator) emit(subject string, events int) (ids []string) {
 	o.T.Helper()

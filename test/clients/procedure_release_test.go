@@ -14,7 +14,7 @@ import (
 func TestProceduresBesideTheFirstPackages(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	first := unpackFirstPackages(t)
+	first := unpackPackages(t, "0.14.0")
 	first.relay = first.source.BuildRelay(t)
 	t.Run("Python", func(t *testing.T) {
 		t.Parallel()
@@ -27,20 +27,39 @@ func TestProceduresBesideTheFirstPackages(t *testing.T) {
 	})
 }
 
-type firstPackages struct {
+// The queues and the key lacking are stored data since this release.
+func TestProceduresBesideTheFirstQueues(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	release := unpackPackages(t, "0.15.0")
+	play := func(t *testing.T, old, present program) {
+		rollout{operator: newOperator(t, old), old: old, present: present}.inheritsQueuesAndLack()
+	}
+	t.Run("Python", func(t *testing.T) {
+		t.Parallel()
+		play(t, release.python(t), python(t, "testdata/service.py"))
+	})
+	t.Run("TypeScript", func(t *testing.T) {
+		t.Parallel()
+		sandbox.Full(t)
+		play(t, release.typescript(t), typescript(t, "testdata/service.mts"))
+	})
+}
+
+type releasedPackages struct {
 	releases.Release
 	source releases.Source
 	relay  string
 }
 
-func unpackFirstPackages(t testing.TB) firstPackages {
+func unpackPackages(t testing.TB, version string) releasedPackages {
 	t.Helper()
-	release := releases.Named("0.14.0")
-	return firstPackages{Release: release, source: release.Unpack(t)}
+	release := releases.Named(version)
+	return releasedPackages{Release: release, source: release.Unpack(t)}
 }
 
 // copyService writes that release's service of this suite into a folder.
-func (f firstPackages) copyService(t testing.TB, name, dir string) string {
+func (f releasedPackages) copyService(t testing.TB, name, dir string) string {
 	t.Helper()
 	text := harness.Execute(t, ".", "git", "show", f.Commit+":test/clients/testdata/"+name)
 	path := filepath.Join(dir, name)
@@ -50,13 +69,13 @@ func (f firstPackages) copyService(t testing.TB, name, dir string) string {
 	return path
 }
 
-func (f firstPackages) python(t testing.TB) program {
+func (f releasedPackages) python(t testing.TB) program {
 	t.Helper()
 	script := f.copyService(t, "service.py", filepath.Join(string(f.source), "clients/python/src"))
 	return program{interpreter: sandbox.Python(t), script: script}
 }
 
-func (f firstPackages) typescript(t testing.TB) program {
+func (f releasedPackages) typescript(t testing.TB) program {
 	t.Helper()
 	dir := sandbox.NodeFolder(t)
 	client := filepath.Join(dir, "node_modules/relay-inbox")
@@ -69,7 +88,7 @@ func (f firstPackages) typescript(t testing.TB) program {
 	return program{interpreter: "node", script: filepath.Join(dir, "service.mjs")}
 }
 
-func (f firstPackages) run(t *testing.T, old, present program) {
+func (f releasedPackages) run(t *testing.T, old, present program) {
 	for name, play := range map[string]func(rollout){
 		"forward and back":       rollout.forwardAndBack,
 		"concurrency on and off": rollout.concurrencyOnAndOff,
@@ -122,6 +141,25 @@ func (r rollout) forwardAndBack() {
 		r.expectAlerts(r.oldRelay)
 		r.expectAlerts("")
 	}
+}
+
+// Each version finishes the rows of the other, and the present one recovers the events that the old one has lacked.
+func (r rollout) inheritsQueuesAndLack() {
+	for _, version := range []program{r.present, r.old} {
+		r.leaveRowsBehind(func() { r.owe(placed, 30) })
+		r.service = version
+		r.add()
+		r.expectOwedInOrder()
+		r.stopAll()
+	}
+	r.add(withBothHandlers)
+	r.Await(lackIsNoted)
+	r.owe(cancelled, 3)
+	r.deploy(r.present, withBothHandlers, "CONCURRENCY=4")
+	r.awaitIdle()
+	r.widen(r.subjectSteps())
+	r.redeliver(r.subjectSteps())
+	r.expectOwed()
 }
 
 // fillTheTable returns when acked events wait behind one at the closed gate.

@@ -139,11 +139,13 @@ func (o *operator) skippedBacklog() {
 	o.add(withBothHandlers)
 	o.expectOwed()
 	o.stopAll()
+	o.leaveRowsBehind(func() { o.emit(placed, 7) }, withBothHandlers)
 	o.emit(placed, 7)
 
 	steps := o.steps("operating-consumers.md", "Skipping a backlog")
 	o.paste(o.command(steps, "nats consumer rm"))
 	o.Exec(o.block(steps, "DELETE"))
+	o.Exec(o.block(steps, "DELETE FROM inbox_held"))
 	start := o.startFromNow()
 	o.owe(placed, 2)
 	o.owe(cancelled, 2)

@@ -168,7 +168,7 @@ func retryBehindALock(s *site) {
 
 // The second replica takes the row while the first logs in again, so the dead letter must wait for its claim.
 func lastAttemptFailsSlowly(s *site) {
-	env := []string{slowFailure, "ATTEMPTS=1", "LOGIN_MS=3000"}
+	env := []string{"TIMEOUT=16", "ATTEMPTS=1", "LOGIN_MS=2000"}
 	replicas := []*sandbox.Process{s.replica(env...), s.replica(env...)}
 	for _, replica := range replicas {
 		s.awaitLog(replica, ready)

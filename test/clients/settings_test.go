@@ -120,6 +120,7 @@ func TestHandlersKeepTheirEncoding(t *testing.T) {
 		s.publishOf("a", "ö", "is permanent")
 		s.replica("DATABASE_URL=" + address.String())
 		s.awaitIdle()
+		s.Exec(`RESET client_encoding`)
 		s.retryAll()
 		s.expectRows(`SELECT encode(convert_to(id, 'SQL_ASCII'), 'hex') FROM effects ORDER BY n`, "fc", "e4")
 		s.expectRows(`SELECT encode(convert_to(event_id, 'SQL_ASCII'), 'hex') FROM processed_events ORDER BY 1`, "f6", "fc")
