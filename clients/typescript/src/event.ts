@@ -60,7 +60,10 @@ export function parseTime(text = ""): bigint | undefined {
   if (!match) return undefined;
   const [, seconds, fraction = "", zone] = match;
   const date = new Date(seconds + zone);
-  return Number.isNaN(date.getTime()) ? undefined : microsOf(date) + BigInt(fraction.padEnd(6, "0"));
+  if (Number.isNaN(date.getTime())) return undefined;
+  // A Date takes 30 February and the hour 24, and moves on to the next day.
+  const hasRolledOver = !new Date(`${seconds}Z`).toISOString().startsWith(seconds);
+  return hasRolledOver ? undefined : microsOf(date) + BigInt(fraction.padEnd(6, "0"));
 }
 
 export function microsOf(date: Date): bigint {

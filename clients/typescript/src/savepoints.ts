@@ -8,7 +8,8 @@ export const SENDER: unique symbol = Symbol.for("relay-inbox.sender");
 
 export type Statement = pg.QueryConfig & { [SENDER]?: object };
 
-const COMMAND = /(?:^|;)\s*(savepoint|release|rollback\s+to)\s+(?:savepoint\s+)?("[^"]+"|\w+)/gi;
+const COMMAND =
+  /(?:^|;)\s*(savepoint|release|rollback\s+(?:work\s+|transaction\s+)?to)\s+(?:savepoint\s+)?("[^"]+"|\w+)/gi;
 
 interface Savepoint {
   name: string;

@@ -14,7 +14,7 @@ from ._message import Message
 COLUMNS = "event_id, stream, stream_sequence, subject, headers, payload"
 SELECTED = ", ".join([*map(as_bytes, ("event_id", "stream", "subject", "headers")), "stream_sequence", "payload"])
 
-_TIME = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,6})\d*)?(Z|[+-]\d\d:\d\d)")
+_TIME = re.compile(r"(\d{4}-\d\d-\d\dT(?:[01]\d|2[0-3]):\d\d:\d\d)(?:\.(\d{1,6})\d*)?(Z|[+-]\d\d:\d\d)")
 
 
 @dataclass(frozen=True)

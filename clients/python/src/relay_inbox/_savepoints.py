@@ -11,7 +11,10 @@ from dataclasses import dataclass
 # The connection of session_on that is sending a statement. The handler's own statements have None.
 sender: ContextVar[object] = ContextVar("sender", default=None)
 
-_COMMAND = re.compile(r'(?:^|;)\s*(savepoint|release|rollback\s+to)\s+(?:savepoint\s+)?("[^"]+"|\w+)', re.IGNORECASE)
+_COMMAND = re.compile(
+    r'(?:^|;)\s*(savepoint|release|rollback\s+(?:work\s+|transaction\s+)?to)\s+(?:savepoint\s+)?("[^"]+"|\w+)',
+    re.IGNORECASE,
+)
 
 
 @dataclass
