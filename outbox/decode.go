@@ -134,7 +134,8 @@ func (d *Decoder) needAll(parts []templatePart) []templatePart {
 	return parts
 }
 
-// Know takes the OID of an outbox table, which tells a renamed outbox table from another table.
+// Know takes the OID of an outbox table, whose rows under any other name are then an error. Without it, the resolver
+// decides about them.
 func (d *Decoder) Know(oid uint32, table Table) { d.known[oid] = table }
 
 // Reset forgets the tables of an earlier session.

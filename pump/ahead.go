@@ -20,14 +20,23 @@ import (
 func Ahead(
 	ctx context.Context, database *pgx.ConnConfig, cfg slot.Config, end pglogrepl.LSN, rules stream.Rules,
 ) (halts *finding.Error, err error) {
+	return AheadWith(ctx, database, cfg, outbox.NewDecoder(cfg.Tables, cfg.Layout), end, rules)
+}
+
+// AheadWith is [Ahead] with the decoder of [slot.State.Decoder], which also knows the tables' children and former names.
+func AheadWith(
+	ctx context.Context, database *pgx.ConnConfig, cfg slot.Config, decoder *outbox.Decoder, end pglogrepl.LSN, rules stream.Rules,
+) (halts *finding.Error, err error) {
 	next := &nextTransaction{slot: cfg.Slot, end: end, rules: rules}
-	decoder := outbox.NewDecoder(cfg.Tables, cfg.Layout)
 	// Read a copy, because the slot's statistics must still show the next relay whether the slot was recreated.
 	ofCopy := replication.Config{Slot: cfg.Slot, Publication: cfg.Publication, Copy: true}
 	err = replication.Peek(ctx, &database.Config, ofCopy, decoder, next.visit)
 	if errors.Is(err, replication.ErrPublicationUnknown) {
 		fix := cfg.Command("relay repair")
 		return &finding.Error{Code: finding.PublicationMaybeYounger, Err: slot.TooOld(cfg), Fix: fix}, nil
+	}
+	if unlisted, is := errors.AsType[*finding.Error](err); is && unlisted.Code == finding.TableUnlisted {
+		return unlisted, nil
 	}
 	halt := &next.halt
 	if err != nil || halt.Count == 0 {

@@ -136,7 +136,6 @@ func (p *Pump) warnIfShared(own outbox.Origin) {
 func (p *Pump) applyInspection(state slot.State) error {
 	p.catalogue = state
 	p.fallback.observe(state)
-	p.knowTables()
 	found := p.outboxFindings(state)
 	p.noteInspection(state, found)
 	if err := p.serverError(state.JudgeServer()); err != nil {
@@ -215,13 +214,6 @@ func (p *Pump) noteInspection(state slot.State, found finding.List) {
 func (p *Pump) renewedSinceFailure(state slot.State) bool {
 	begin, recorded := state.Begin(p.cfg.Slot)
 	return p.Status().UnrecordedGap != "" && recorded && begin.LSN != p.oldBegin
-}
-
-// knowTables tells the decoder the OIDs of the last inspection.
-func (p *Pump) knowTables() {
-	for _, t := range p.catalogue.Tables {
-		p.decoder.Know(t.OID, t.Name)
-	}
 }
 
 // applyInspectionToLead is applyInspection for a relay that does not lead yet, which must also have all tables that the

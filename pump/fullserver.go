@@ -141,7 +141,6 @@ func (p *Pump) retake(ctx context.Context, last *lease) (*lease, error) {
 	if err != nil {
 		return nil, errors.Join(err, p.closeSession(ctx, session))
 	}
-	p.knowTables()
 	held := &lease{session: session, holder: last.holder, confirmed: at.confirmed, end: at.end, visit: last.visit}
 	held.holder.pid = int32(session.PID())
 	return held, nil

@@ -46,7 +46,7 @@
 // # Tables that join
 //
 // The record lists the served tables by name and OID (served.go). A dropped table sends nothing, and the others
-// continue; a renamed one stays published, and stops relay.
+// continue; a renamed one stays published, and stops relay until that is given the new name (renames.go).
 //
 // A leader keeps its decision about an unlisted table until that table's next Relation message. So Create commits the
 // record before it alters the publication, which makes pgoutput resend those messages. PostgreSQL 14 ignores that for a

@@ -248,6 +248,7 @@ func inspectOnce(ctx context.Context, conn *pgx.Conn, cfg Config) (s State, err 
 		if err := s.Publication.load(ctx, conn, cfg); err != nil {
 			return s, err
 		}
+		s.followRenames(cfg, &s.Publication.merged.record)
 	}
 	if s.Slot != nil {
 		s.Slot.measure(s.FlushLSN)

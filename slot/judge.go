@@ -291,13 +291,14 @@ func (j *judge) publicationOperations(alter string) {
 
 // publicationWidth warns if the publication has other tables than the relay's.
 func (j *judge) publicationWidth() {
+	others := j.Publication.OtherTables - len(j.newNames(j.cfg)) // the rows of a renamed table are not thrown away
 	var tables string
-	switch p := j.Publication; {
-	case p.AllTables:
+	switch {
+	case j.Publication.AllTables:
 		tables = "all tables"
-	case p.OtherTables > 1:
-		tables = fmt.Sprintf("%d other tables", p.OtherTables)
-	case p.OtherTables == 1:
+	case others > 1:
+		tables = fmt.Sprintf("%d other tables", others)
+	case others == 1:
 		tables = "another table"
 	default:
 		j.OK("publication_width", "no other table")

@@ -113,7 +113,11 @@ func (t *Table) LargeObjects(payload *Column) finding.Finding {
 // table judges whether j.Table exists, is logged, and has the layout's columns.
 func (j *judge) table() {
 	t := j.Table
+	newName, renamed := j.newName(j.cfg)
 	switch {
+	case renamed:
+		j.addTable("table", finding.Fail, finding.TableMissing, renameFix(j.cfg, j.newNames(j.cfg)), "was renamed to %s", newName)
+		return
 	case t == nil:
 		j.addTable("table", finding.Fail, finding.TableMissing, j.missingTableFix(), "does not exist%s", j.otherTable())
 		return

@@ -90,6 +90,7 @@ func (m Mark) recordsTable(table string) bool {
 // inheritance children whose rows the slot sends. It leaves out a table that is neither published nor about to be, and
 // removes none. If m has the slot's begin, the catalog rows that publish the new tables join that begin's identity.
 func (s State) recordTables(cfg Config, m *Mark) {
+	s.followRenames(cfg, m)
 	all := map[string]Relations{}
 	maps.Copy(all, m.Serves)
 	// An earlier release does not record which slot serves a table. That is spelled out now, before a second slot makes
@@ -231,16 +232,22 @@ func (s State) lacking(cfg Config) []outbox.Source {
 // Resolve decides about rows of a table that cfg lacks: see [outbox.Decoder.Resolve]. If the slot serves the table, the
 // error is a *finding.Error around an *outbox.TableError.
 func (s State) Resolve(cfg Config, source outbox.Source) (outbox.Table, error) {
-	parent := s.Parent(source.OID)
-	if parent == (outbox.Table{}) && s.serves(cfg).has(source) {
-		return parent, s.unlisted(cfg, "relay run", source)
+	owner, err := s.Owner(cfg, source)
+	if err != nil || owner != (outbox.Table{}) {
+		return owner, err
 	}
-	return parent, nil
+	if s.serves(cfg).has(source) {
+		return outbox.Table{}, s.unlisted(cfg, "relay run", source)
+	}
+	return outbox.Table{}, nil
 }
 
 // unlisted returns the error for served tables that cfg lacks. Its fix repeats command with those tables, or releases
 // them. A table that the record does not have under its present name is released by its OID.
 func (s State) unlisted(cfg Config, command string, sources ...outbox.Source) error {
+	if newNames := s.newNames(cfg); len(newNames) > 0 {
+		return renamedError(cfg, newNames)
+	}
 	names := make([]outbox.Table, len(sources))
 	release := "relay slot release"
 	served := s.serves(cfg)

@@ -44,7 +44,7 @@ func (s State) names(cfg Config) (served, waiting []outbox.Table) {
 			served = append(served, given)
 			continue
 		}
-		servedMatches, waitingMatches := s.matches(given, cfg.Layout)
+		servedMatches, waitingMatches := s.matches(cfg, given)
 		served = append(served, servedMatches...)
 		waiting = append(waiting, waitingMatches...)
 	}
@@ -53,18 +53,18 @@ func (s State) names(cfg Config) (served, waiting []outbox.Table) {
 }
 
 // matches returns the tables that a pattern stands for: the served ones, and those that wait to be published.
-func (s State) matches(pattern outbox.Table, layout outbox.Layout) (served, waiting []outbox.Table) {
+func (s State) matches(cfg Config, pattern outbox.Table) (served, waiting []outbox.Table) {
 	for _, t := range s.Tables {
 		if !pattern.Includes(t.Name) {
 			continue
 		}
 		if t.Member {
 			served = append(served, t.Name)
-		} else if t.fits(layout) {
+		} else if t.fits(cfg.Layout) {
 			waiting = append(waiting, t.Name)
 		}
 	}
-	served = append(served, s.renamed(pattern)...)
+	served = append(served, s.renamed(cfg, pattern)...)
 	if len(served) == 0 || s.joining { // none is published yet, or Create is about to publish them all
 		served = append(served, waiting...)
 		waiting = nil
@@ -87,15 +87,20 @@ func unique(names []outbox.Table, except ...outbox.Table) (all []outbox.Table) {
 
 // renamed returns the recorded tables that match the pattern given and no longer exist under their names, if they may
 // have been renamed. A renamed table stays in its publication, where it counts among OtherTables. So without other
-// tables there is none, and in a publication of all tables that count proves nothing.
-func (s State) renamed(given outbox.Table) (names []outbox.Table) {
+// tables there is none, and in a publication of all tables that count proves nothing. A table that the
+// relay has under its new name is left out.
+func (s State) renamed(cfg Config, given outbox.Table) (names []outbox.Table) {
 	if s.Publication == nil || s.Publication.OtherTables == 0 || s.Publication.AllTables {
 		return nil
 	}
+	served := s.Publication.record().Serves[cfg.Slot]
 	for _, text := range slices.Sorted(maps.Keys(s.Publication.Mark().Tables)) {
 		name, err := outbox.ParseTable(text)
-		there := slices.ContainsFunc(s.Tables, func(t Table) bool { return t.Name == name })
-		if err == nil && given.Includes(name) && !there {
+		if err != nil || !given.Includes(name) {
+			continue
+		}
+		there := func(t Table) bool { return t.Name == name || slices.Contains(served[text], t.OID) }
+		if !slices.ContainsFunc(s.Tables, there) {
 			names = append(names, name)
 		}
 	}

@@ -2,6 +2,7 @@ package manual
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/relay/relay/internal/sandbox"
@@ -48,4 +49,30 @@ func TestProcedureInvalidatedSlot(t *testing.T) {
 			harness.Says(t, "the log", p.log(), "slot_repaired")
 		})
 	}
+}
+
+// A view keeps the former name for the writers, and relay's own role takes the steps.
+func TestProcedureRenameTable(t *testing.T) {
+	t.Parallel()
+	sandbox.Full(t)
+	p := followChecklist(t, checklist{})
+	p.more(10)
+	p.stopRelays()
+	p.outlastDuplicateWindow()
+	p.more(10)
+	p.open("tables.md", "Rename a table")
+	p.exec(p.quoted("ALTER TABLE") + "; CREATE VIEW outbox AS TABLE events_outbox; GRANT ALL ON outbox TO app")
+	p.more(10)
+	setup := p.quoted("relay setup")
+	p.outputHas("relay status", 3, "was renamed to public.events_outbox", "--table public.events_outbox --change-setup")
+	p.succeeds(setup)
+	p.startRelays()
+	p.succeeds("relay verify")
+
+	p.stopRelays() // the migration is rolled back
+	p.more(10)
+	p.exec("DROP VIEW outbox; ALTER TABLE events_outbox RENAME TO outbox")
+	p.succeeds(strings.Replace(setup, "events_outbox", "outbox", 1))
+	p.startRelays()
+	p.judge(aftermath{})
 }

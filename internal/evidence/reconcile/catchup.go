@@ -136,11 +136,6 @@ func (c *Comparison) peek(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	decoder := outbox.NewDecoder(c.Slot.Tables, c.Slot.Layout)
-	for _, t := range c.State.Tables {
-		decoder.Know(t.OID, t.Name)
-	}
-	decoder.Resolve(func(s outbox.Source) (outbox.Table, error) { return c.State.Parent(s.OID), nil })
 	cfg := replication.Config{Slot: c.Slot.Slot, Publication: c.Slot.Publication, Copy: c.State.MovedUnread(c.Slot)}
 	var read uint64
 	visit := func(_ *replication.Session, m replication.Message, ev *outbox.Event) bool {
@@ -153,5 +148,5 @@ func (c *Comparison) peek(ctx context.Context) error {
 		}
 		return !slot.Reached(max(m.EndLSN, m.WALEnd), c.Rows.End) // whether to read on
 	}
-	return replication.Peek(ctx, &database.Config, cfg, decoder, visit)
+	return replication.Peek(ctx, &database.Config, cfg, c.State.Decoder(c.Slot), visit)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/relay/relay/internal/evidence/history"
 	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/rowset"
 	"github.com/relay/relay/internal/evidence/verdict"
 	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
@@ -44,13 +45,19 @@ func (c *Comparison) readLedger(ctx context.Context) error {
 	err := c.readState(ctx)
 	// hasBaseline needs an element for each table also if there is no ledger, so this precedes the check of err.
 	for _, t := range c.Rows.Tables {
-		c.hasBaseline = append(c.hasBaseline, slices.Contains(c.baselines, t.Table.String()))
+		c.hasBaseline = append(c.hasBaseline, c.listsBaselineOf(t))
 	}
 	if errors.Is(err, state.ErrUnavailable) {
 		c.NoLedger = err // the comparison goes on without it
 		return nil
 	}
 	return err
+}
+
+// listsBaselineOf reports whether the ledger has the baseline of a table, under its present name or a former one.
+func (c *Comparison) listsBaselineOf(t rowset.Table) bool {
+	names := append(c.State.FormerNames(c.Slot, t.Catalog), t.Table.String())
+	return slices.ContainsFunc(names, func(name string) bool { return slices.Contains(c.baselines, name) })
 }
 
 // readState reads what is stored in relay_state: the header, the index and the chunks. With a connection to NATS it

@@ -14,7 +14,8 @@ import (
 const poisonPatience = 3 * time.Second
 
 // checkNextEvent reports whether the next relay will halt at once, because the first pending transaction has a poison
-// event. It looks only while no relay holds a usable slot, and says nothing if it cannot look.
+// event, or a row under a name that the slot has never served. It looks only while no relay holds a usable slot, and
+// says nothing if it cannot look.
 func (s *inspection) checkNextEvent(ctx context.Context) (l finding.List) {
 	if s.stream == nil || !unread(s.state) {
 		return nil
@@ -30,7 +31,8 @@ func (s *inspection) checkNextEvent(ctx context.Context) (l finding.List) {
 	}
 	originBytes := len(s.Slot.Slot) + len("@") + len(s.state.SystemID) // the origin's header adds to a message's size
 	rules := s.stream.Rules(s.Subject, s.maxPayload, originBytes)
-	if halts, err := pump.Ahead(ctx, database, s.Slot, *s.state.FlushLSN, rules); err == nil && halts != nil {
+	halts, err := pump.AheadWith(ctx, database, s.Slot, s.state.Decoder(s.Slot), *s.state.FlushLSN, rules)
+	if err == nil && halts != nil {
 		l = append(l, finding.Of("next_event", halts))
 	}
 	return l
