@@ -126,6 +126,12 @@ func TestPoolOn(t *testing.T) {
 			s.expectOutcomes(outcomes{"begins on the outer client": "exceeded its timeout"})
 		})
 	}
+	for _, orm := range []string{"Knex", "TypeORM"} {
+		onSite(t, orm+" four at once", service, func(s *site) {
+			readsItsOwnWrites(s, "ORM="+orm)
+			keepsWhatIsCommitted(s, poolOutcomes())
+		})
+	}
 	playWithSecondPG(t, minified)
 }
 
@@ -146,7 +152,8 @@ func bundleWithSecondPG(t *testing.T, service program) program {
 			t.Fatal(err)
 		}
 	}
-	return esbuild(t, service, filepath.Join(t.TempDir(), "bundle.mjs"), "--minify", "--format=esm", requireBanner)
+	return esbuild(t, service, filepath.Join(t.TempDir(), "bundle.mjs"), "--minify", "--format=esm", requireBanner,
+		"--external:knex", "--external:typeorm") // those two ask for the drivers of other databases
 }
 
 func playWithSecondPG(t *testing.T, bundle program) {

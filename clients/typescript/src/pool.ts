@@ -56,12 +56,12 @@ class BorrowedClient extends EventEmitter {
     done?.();
   }
 
-  query(statement: string | pg.QueryConfig, values?: unknown[], done?: Callback): Promise<pg.QueryResult> {
-    if (typeof values === "function" || "submit" in Object(statement)) {
-      throw new TypeError("a client of poolOn returns a promise, and takes no callback, cursor or stream");
-    }
+  /** Like pg's, it also takes a callback, in place of the values or after them. Knex and the pool's own query pass one. */
+  query(statement: string | pg.QueryConfig, values?: unknown[] | Callback, done?: Callback): Promise<pg.QueryResult> {
+    if (typeof values === "function") return this.query(statement, undefined, values);
+    if ("submit" in Object(statement)) throw new TypeError("a client of poolOn takes no cursor or stream");
     const result = this.#run(typeof statement === "string" ? { text: statement } : statement, values);
-    if (done) result.then((rows) => done(undefined, rows), done); // for the pool's own query
+    if (done) result.then((rows) => done(undefined, rows), done);
     return result;
   }
 

@@ -6,9 +6,11 @@ import { PrismaPg } from "@prisma/adapter-pg";
 import { eq } from "drizzle-orm";
 import { drizzle, type NodePgDatabase } from "drizzle-orm/node-postgres";
 import { pgTable, text } from "drizzle-orm/pg-core";
+import type { Knex } from "knex";
 import { Kysely, PostgresDialect } from "kysely";
 import pg from "pg";
 import { type Handler, poolOn, serve, type Transaction } from "relay-inbox";
+import type { EntityManager } from "typeorm";
 import { PrismaClient } from "./orms-client/client.mts";
 
 const { env } = process;
@@ -50,6 +52,41 @@ function inKysely(db: Kysely<{ effects: { id: string; seen: string } }>, id: str
       return builder.execute((inner) => work(inKysely(inner, id)));
     },
   };
+}
+
+function inKnex(db: Knex, id: string): Effects {
+  return {
+    write: async (seen) => await db("effects").insert({ id, seen }),
+    read: async () => await db("effects").where({ id }),
+    transaction: (work, level) => db.transaction((inner) => work(inKnex(inner, id)), { isolationLevel: level }),
+  };
+}
+
+function inTypeORM(db: EntityManager, id: string): Effects {
+  const levels = { "read committed": "READ COMMITTED", serializable: "SERIALIZABLE" } as const;
+  return {
+    write: (seen) => db.insert("effects", { id, seen }),
+    read: () => db.findBy("effects", { id }),
+    transaction: (work, level) => {
+      const run = (inner: EntityManager): Promise<unknown> => work(inTypeORM(inner, id));
+      return level ? db.transaction(levels[level], run) : db.transaction(run);
+    },
+  };
+}
+
+// Knex and TypeORM are loaded only when they are used, because the bundle leaves them out.
+async function knexOn(tx: Transaction): Promise<Knex> {
+  const { default: knex } = await import("knex");
+  return knex({ client: "pg", connectionPool: poolOn(tx) });
+}
+
+async function typeORMOn(tx: Transaction): Promise<EntityManager> {
+  const { DataSource, EntitySchema } = await import("typeorm");
+  const columns = { id: { type: "text", primary: true }, seen: { type: "text" } } as const;
+  const entities = [new EntitySchema({ name: "effects", columns })];
+  const driver = { Pool: poolOn.bind(null, tx) };
+  const db = await new DataSource({ type: "postgres", driver, entities, installExtensions: false }).initialize();
+  return db.manager;
 }
 
 const ignore = (): void => {};
@@ -148,6 +185,8 @@ const handle: Handler = async (tx, { id }) => {
   assert.equal(pool instanceof pg.Pool, !env.SECOND_PG);
   if (env.ORM === "Drizzle") return play(inDrizzle(drizzle({ client: pool }), id), tx, id);
   if (env.ORM === "Kysely") return play(inKysely(new Kysely({ dialect: new PostgresDialect({ pool }) }), id), tx, id);
+  if (env.ORM === "Knex") return play(inKnex(await knexOn(tx), id), tx, id);
+  if (env.ORM === "TypeORM") return play(inTypeORM(await typeORMOn(tx), id), tx, id);
   const prisma = new PrismaClient({ adapter: new PrismaPg(pool), transactionOptions: { maxWait: 60_000, timeout: 60_000 } });
   try {
     return await play(inPrisma(prisma, id), tx, id);
