@@ -75,7 +75,7 @@ func (c benchCell) in(t *testing.T, page string) float64 {
 	return 0
 }
 
-// Each row of the README's comparison comes from one table, because the machine's speed drifts between tables.
+// Each of the README's comparisons comes from one table, because the machine's speed drifts between tables.
 func TestReadmeRepeatsMeasuredFigures(t *testing.T) {
 	t.Parallel()
 	const number = `(\d+(?:[ .]\d+)*)`
@@ -85,22 +85,26 @@ func TestReadmeRepeatsMeasuredFigures(t *testing.T) {
 		return `\| ` + row + `[^|]*` + strings.Repeat(`\|[^|]*`, cells) + `\| ` + number
 	}
 	claims := map[string]benchCell{
-		bold("events/s"):                {"backlog", "loopback", "events/s"},
-		bold("events a second"):         {"sustained", "the worst of 30m0s", "events/s"},
-		number + " ms if it polls":      {"debezium-cost", "Debezium, `poll.interval.ms=10`", "p50 ms"},
-		after("speed of publishing", 0): {"debezium", "relay, loopback", "of Debezium"},
-		after("peak memory", 0):         {"debezium", "relay, loopback", "peak MiB"},
-		after("peak memory", 2):         {"debezium", "Debezium, loopback", "peak MiB"},
+		bold("events/s"):        {"backlog", "loopback", "events/s"},
+		bold("events a second"): {"sustained", "the worst of 30m0s", "events/s"},
 
-		number + " µs without validation":       {"debezium-cost", "relay without its constraint", "CPU µs"},
-		after("PostgreSQL's CPU time until", 0): {"life", "**relay: the whole life**", "CPU ratio"},
-		after("WAL until", 0):                   {"life", "**relay: the whole life**", "WAL ratio"},
-		number + " times with daily partitions": {"life", "**relay, partitions: the whole life**", "WAL ratio"},
+		`needs ` + number + ` times the deleting`: {"life", "**relay: the whole life**", "CPU ratio"},
+		number + " times its WAL":                 {"life", "**relay: the whole life**", "WAL ratio"},
+		number + " times with daily partitions":   {"life", "**relay, partitions: the whole life**", "WAL ratio"},
+
+		number + " µs against relay's":   {"debezium-cost", "Debezium, defaults", "CPU µs"},
+		number + " µs in the same run":   {"debezium-cost", "relay", "CPU µs"},
+		"Its delay is " + number:         {"debezium-cost", "Debezium, defaults", "p50 ms"},
+		number + " ms if it polls":       {"debezium-cost", "Debezium, `poll.interval.ms=10`", "p50 ms"},
+		"a backlog " + number + " times": {"debezium", "relay, loopback", "of Debezium"},
+		number + " MiB of memory":        {"debezium", "relay, loopback", "peak MiB"},
+		"instead of " + number + " MiB":  {"debezium", "Debezium, loopback", "peak MiB"},
 	}
-	for i, contender := range []string{"relay", "a poller that deletes", "Debezium, defaults"} {
-		claims[after("median delay", i)] = benchCell{"debezium-cost", contender, "p50 ms"}
-		claims[after("PostgreSQL's CPU time to insert", i)] = benchCell{"debezium-cost", contender, "CPU µs"}
-		claims[after("WAL to insert", i)] = benchCell{"debezium-cost", contender, "WAL bytes"}
+	for i, contender := range []string{"relay", "a poller that deletes", "a poller that leases and keeps"} {
+		row := "1000/s: " + contender
+		claims[after("median delay", i)] = benchCell{"cost", row, "p50 ms"}
+		claims[after("PostgreSQL's CPU time", i)] = benchCell{"cost", row, "CPU µs"}
+		claims[after("WAL", i)] = benchCell{"cost", row, "WAL bytes"}
 	}
 	readme := read(t, "README.md")
 	page := read(t, "docs/performance.md")

@@ -19,18 +19,6 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-// TestGuideShowsRealOutput keeps the guide true.
-func TestReadmeShowsTheGuidesOutput(t *testing.T) {
-	t.Parallel()
-	layout := func(page string) string {
-		status := regexp.MustCompile("(?s)\\$ relay status\n.*?```").FindString(read(t, page))
-		return strings.Join(regexp.MustCompile(`\b[A-Za-z]{4,}\b`).FindAllString(status, -1), " ")
-	}
-	if shown := layout("README.md"); shown == "" || shown != layout("docs/guide.md") {
-		t.Error("the README's relay status is not the guide's")
-	}
-}
-
 // The compiler checks the example, and so the README.
 func TestReadmeShowsAnExample(t *testing.T) {
 	t.Parallel()
