@@ -1,4 +1,4 @@
-"""A consumer inside FastAPI, with probes. It needs fastapi, uvicorn, and the packages of shipping_sqlalchemy.py.
+"""A producer and a consumer in FastAPI, with probes. It needs fastapi, uvicorn, and what shipping_sqlalchemy.py needs.
 
 DATABASE_URL=postgres://... NATS_URL=nats://... uvicorn shipping_fastapi:app
 """
@@ -9,11 +9,13 @@ import os
 import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from uuid import UUID
 
 import uvicorn
 from fastapi import FastAPI, Response
 from relay_inbox import serve
 
+from ordering_sqlalchemy import place
 from shipping_sqlalchemy import ship
 
 logging.basicConfig(level=logging.INFO)
@@ -31,7 +33,8 @@ async def consume(stop: asyncio.Event) -> None:
             stop=stop,
         )
     except Exception:
-        signal.raise_signal(signal.SIGTERM)  # the web server must not outlive the consumer
+        if callable(signal.getsignal(signal.SIGTERM)):  # under a web server, and not in a test
+            signal.raise_signal(signal.SIGTERM)  # the web server must not outlive the consumer
         raise
 
 
@@ -45,6 +48,11 @@ async def lifespan(_: FastAPI) -> AsyncIterator[None]:
 
 
 app = FastAPI(lifespan=lifespan)
+
+
+@app.post("/orders")
+async def order(customer: str) -> UUID:
+    return await place(customer)
 
 
 @app.get("/readyz")

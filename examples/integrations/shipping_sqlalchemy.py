@@ -24,13 +24,13 @@ class Shipment(Base):
     order_id: Mapped[UUID] = mapped_column(primary_key=True)
 
 
-class Order(BaseModel):
+class OrderPlaced(BaseModel):
     id: UUID
 
 
 async def ship(tx: AsyncConnection, message: Message) -> None:
     try:
-        order = Order.model_validate_json(message.data)
+        order = OrderPlaced.model_validate_json(message.data)
     except ValidationError as err:
         raise PermanentError("the event is no order") from err  # another attempt would not help
     async with session_on(tx) as session:

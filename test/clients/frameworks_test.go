@@ -4,6 +4,8 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,23 +23,34 @@ const (
 	frameworksPage = "python-typescript-frameworks.md"
 )
 
-// The tests of the migration tools paste their own section.
-func TestFrameworksPageShowsTheExamples(t *testing.T) {
+// The tests of the migration tools paste their own blocks.
+func TestPagesShowTheExamples(t *testing.T) {
 	t.Parallel()
-	files, err := filepath.Glob(integrations + "shipping_*")
-	if err != nil {
-		t.Fatal(err)
-	}
 	var source strings.Builder
-	for _, file := range files {
-		source.WriteString(read(t, file))
+	for _, pattern := range []string{"*.py", "*.mts"} {
+		files, err := filepath.Glob(integrations + pattern)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, file := range files {
+			source.WriteString(read(t, file))
+		}
 	}
-	page, _, _ := strings.Cut(reference.ManualPage(t, frameworksPage), "## Migration tools")
-	for _, block := range reference.Blocks(page) {
-		for line := range strings.Lines(block.Text) {
-			if block.Language != "sh" && !strings.Contains(source.String(), strings.TrimSpace(line)) {
-				t.Errorf("no example has this line of the page: %s", line)
-			}
+	frameworks, _, _ := strings.Cut(reference.ManualPage(t, frameworksPage), "## Migration tools")
+	pages := frameworks + reference.ManualPage(t, "producing.md") + reference.ManualPage(t, "development.md")
+	var shown []string
+	for _, block := range reference.Blocks(pages) {
+		isProgram := block.Language == "python" || block.Language == "ts"
+		if isProgram && !strings.HasPrefix(block.Text, "def include_name") {
+			shown = slices.AppendSeq(shown, strings.Lines(block.Text))
+		}
+	}
+	for _, cell := range regexp.MustCompile("\\| `(.*poolOn.*)` \\|").FindAllStringSubmatch(frameworks, -1) {
+		shown = append(shown, cell[1])
+	}
+	for _, line := range shown {
+		if !strings.Contains(source.String(), strings.TrimSpace(line)) {
+			t.Errorf("no example has this line of the manual: %s", line)
 		}
 	}
 }
@@ -50,10 +63,29 @@ func TestSQLAlchemyAndFastAPI(t *testing.T) {
 		shipsOnce(s)
 		refusesAnInvalidOrder(s, "ValidationError")
 	})
-	onSite(t, "probes", python(t, integrations+"shipping_fastapi.py", handler), probes)
+	application := python(t, integrations+"shipping_fastapi.py", handler, integrations+"ordering_sqlalchemy.py",
+		integrations+"shipping_fastapi_test.py")
+	onSite(t, "probes", application, probes)
+	onSite(t, "test client", application, testClientFailsOnlyWithAConsumer)
 	onSite(t, "unit test", python(t, integrations+"shipping_sqlalchemy_test.py", handler), func(s *site) {
 		passesItsUnitTest(s, "-m", "pytest", s.service.script)
 	})
+}
+
+// Without NATS_URL the consumer fails at once. That must fail a test that starts it, and leave pytest alive to say so.
+func testClientFailsOnlyWithAConsumer(s *site) {
+	dir := filepath.Dir(s.service.script)
+	save(s.T, filepath.Join(dir, "plain_test.py"), `from fastapi.testclient import TestClient
+from shipping_fastapi import app
+
+def test_with_the_consumer():
+    with TestClient(app):
+        pass
+`)
+	output := harness.Execute(s.T, dir, "env", "-u", "NATS_URL", "DATABASE_URL="+s.Database,
+		"sh", "-c", `"$0" -m pytest; echo "exit code $?"`, s.service.interpreter)
+	harness.Says(s.T, "pytest", output,
+		"KeyError: 'NATS_URL'", "FAILED plain_test.py", "1 failed, 1 passed", "exit code 1\n")
 }
 
 func TestDjango(t *testing.T) {
@@ -101,10 +133,10 @@ func playPrismaExample(t *testing.T, service program) {
 	onSite(t, "probes", service, probes)
 }
 
-func TestDrizzleAndKysely(t *testing.T) {
+func TestOtherORMs(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	for _, orm := range []string{"drizzle", "kysely"} {
+	for _, orm := range []string{"drizzle", "kysely", "knex", "typeorm"} {
 		onSite(t, orm, typescript(t, integrations+"shipping_"+orm+".mts"), func(s *site) { shipsOnce(s) })
 	}
 }

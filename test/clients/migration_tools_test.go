@@ -20,7 +20,7 @@ func frameworksBlock(t *testing.T, words string) string {
 
 // alembicDropsTheInbox generates a migration from no models, with the page's filter or none, and with further options.
 func alembicDropsTheInbox(s *site, url, options string) bool {
-	script := frameworksBlock(s.T, "def include_name") + `
+	script := reference.BlockWith(s.T, reference.ManualPage(s.T, "producing.md"), "def include_name") + `
 import sys
 from alembic.autogenerate import produce_migrations, render_python_code
 from alembic.migration import MigrationContext
@@ -52,12 +52,38 @@ func TestAlembicLeavesTheInbox(t *testing.T) {
 	s.Exec(inbox.DDL()) // a second inbox, in public
 	s.MustDo("outbox", "create")
 	if alembicDropsTheInbox(s, s.Database+inboxFirst, "include_name=include_name, include_schemas=True") {
-		t.Error("the page's filter does not protect the inbox")
+		t.Error("the page's filter does not protect the inbox and the outbox")
 	}
 }
 
+// Django needs no setting, also when it empties the database between two tests.
+func TestDjangoLeavesTheOutbox(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newSite(t, python(t, integrations+"shipping_django.py"))
+	s.MustDo("outbox", "create")
+	s.Exec(`INSERT INTO outbox (topic, payload) VALUES ('kept', '{}')`)
+	const indexes = `SELECT string_agg(indexdef, '; ' ORDER BY indexname) FROM pg_indexes WHERE tablename = 'outbox'`
+	before := s.Text(indexes)
+
+	harness.Execute(t, filepath.Dir(s.service.script), "env", "DATABASE_URL="+s.Database, s.service.interpreter, "-c", `
+import os
+import shipping_django
+from django.apps import apps
+from django.core.management import call_command
+
+os.mkdir("shipping")
+apps.set_installed_apps(["shipping"])
+call_command("makemigrations", "shipping")
+call_command("migrate")
+call_command("flush", interactive=False)`)
+	s.expectRows(`SELECT count(*)::text FROM shipments`, "0")
+	s.expectRows(`SELECT topic FROM outbox`, "kept")
+	s.expectRows(indexes, before)
+}
+
 // The inbox begins in public, and moves under the running service.
-func TestDrizzleKitLeavesTheInbox(t *testing.T) {
+func TestDrizzleKitLeavesInboxAndOutbox(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	s := newSite(t, typescript(t, "testdata/service.mts"))
@@ -67,12 +93,13 @@ func TestDrizzleKitLeavesTheInbox(t *testing.T) {
 	s.Exec(frameworksBlock(t, "SET SCHEMA inbox"))
 	s.expectRows(`SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1`, "deferred", "effects", "members")
 
+	s.MustDo("outbox", "create")
 	dir := sandbox.NodeFolder(t)
 	save(t, filepath.Join(dir, "drizzle.config.ts"), frameworksBlock(t, "schemaFilter"))
 	save(t, filepath.Join(dir, "schema.ts"), `import { pgTable, serial, text } from "drizzle-orm/pg-core";
 		export const effects = pgTable("effects", { n: serial(), id: text(), seen: text() });`)
 	harness.Execute(t, dir, "env", "MIGRATION_URL="+s.Database, "../node_modules/.bin/drizzle-kit", "push", "--force")
-	s.expectRows(`SELECT tablename FROM pg_tables WHERE schemaname = 'public'`, "effects")
+	s.expectRows(`SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1`, "effects", "outbox")
 	s.publish("first", "second")
 	s.expectEffects("first", "second")
 }

@@ -3,7 +3,6 @@ package manual
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -11,42 +10,33 @@ import (
 	"github.com/relay/relay/test/reference"
 )
 
-// The guide's example leaves its JetStream consumer and its table behind, under the names that the next page uses.
+// A reader in Python or TypeScript starts that language's consumer in the guide's step 4, and then goes on to produce.
 func TestDevelopersPathEndsInAnEffect(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	page := reference.ManualPage(t, "python-typescript.md")
-	name := regexp.MustCompile("name your service `(.+?)`").FindStringSubmatch(page)[1]
 	for file, words := range map[string]string{"shipping.py": "from relay_inbox import", "shipping.mts": `from "relay-inbox"`} {
 		t.Run(file, func(t *testing.T) {
 			t.Parallel()
-			source := strings.Replace(reference.BlockWith(t, page, words), `"shipping"`, `"`+name+`"`, 1)
-			program := readersProgram(t, file, source)
+			program := readersProgram(t, file, reference.BlockWith(t, page, words))
 			g := newGuide(t, sandbox.PG(t).Major())
 			g.shows("relay setup", 0)
 			defer g.startRelay(g.next("relay run"))()
 			g.shows("psql", 0)
-			t.Run("the guide's example runs, and is stopped", func(t *testing.T) {
-				trial := *g
-				trial.t = t
-				trial.startShipping()
-				trial.await("count(*) = 1 FROM shipments")
-			})
-
-			producing := reference.ManualPage(t, "producing.md")
-			for _, statements := range []string{
-				reference.BlockWith(t, producing, "CREATE TABLE orders"),
-				reference.BlockWith(t, producing, "INSERT INTO outbox"),
-				reference.BlockWith(t, page, "CREATE TABLE shipments"),
-			} {
-				_, err := g.pool.Exec(t.Context(), statements)
-				g.must(err)
-			}
+			g.run(reference.BlockWith(t, page, "CREATE TABLE shipments"))
 			program.Env = g.env
 			program.Stderr = t.Output()
 			service, err := sandbox.StartProcess(t.Context(), program)
 			g.must(err)
 			defer service.Close()
+			g.await("count(*) = 1 FROM shipments")
+			g.comesToShow("relay verify", 0, "1  handled")
+
+			producing := reference.ManualPage(t, "producing.md")
+			for _, words := range []string{"CREATE TABLE orders", "INSERT INTO outbox"} {
+				_, err := g.pool.Exec(t.Context(), reference.BlockWith(t, producing, words))
+				g.must(err)
+			}
 			g.await("count(*) = 2 AND count(DISTINCT order_id) = 2 FROM shipments")
 		})
 	}

@@ -1,0 +1,67 @@
+package clients
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+	"github.com/relay/relay/test/reference"
+)
+
+// The packages are installed already, so these functions stand in for the commands that would download them.
+const withoutDownloads = `pip() { :; }; npm() { :; }; npx() { "$RELAY_TEST_NODE_MODULES"/.bin/"$@"; }
+	export CHECKPOINT_DISABLE=1
+	`
+
+func TestFlowWithPytest(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	// The launcher of a virtual environment that was moved names an interpreter that is gone.
+	commands := strings.Replace(developmentBlock(t, "with-relay.sh pytest"), "with-relay.sh pytest",
+		`with-relay.sh "`+sandbox.Python(t)+`" -m pytest`, 1)
+	playFlow(t, sandbox.CopyPython(t), commands, "1 passed")
+}
+
+func TestFlowWithNodeTest(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	commands := frameworksBlock(t, "prisma generate") + "\n" + developmentBlock(t, "with-relay.sh node")
+	playFlow(t, installTarball(t), commands, "pass 1")
+}
+
+func developmentBlock(t *testing.T, words string) string {
+	t.Helper()
+	return reference.BlockWith(t, reference.ManualPage(t, "development.md"), words)
+}
+
+// playFlow pastes the commands of "In CI" in a folder beside a clone. The test runs twice on the same servers, so that
+// its fixture also drops tables under a relay that has delivered.
+func playFlow(t *testing.T, dir, commands, passed string) {
+	t.Helper()
+	if _, _, err := sandbox.FullPostgres(t.Context(), 0); err != nil {
+		t.Skipf("the script needs an installed PostgreSQL: %v", err)
+	}
+	if _, err := exec.LookPath("pg_config"); err != nil {
+		t.Skipf("the script cannot find PostgreSQL: %v", err)
+	}
+	clone, err := filepath.Abs(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(clone, filepath.Join(dir, "..", "relay")); err != nil {
+		t.Fatal(err)
+	}
+	twice := strings.Replace(commands, "sh with-relay.sh ", `sh with-relay.sh sh -ec '"$@"; "$@"; echo "$DATABASE_URL"' - `, 1)
+	output := harness.Execute(t, dir, "bash", "-ec", withoutDownloads+twice)
+	if harness.Lines(output, passed) != 2 {
+		t.Fatalf("want %q twice:\n%s", passed, output)
+	}
+	_, servers, _ := strings.Cut(output, "?host=")
+	if _, err := os.Stat(strings.TrimSpace(servers)); servers == "" || err == nil {
+		t.Errorf("the script has left its servers' folder %q", servers)
+	}
+}
