@@ -12,11 +12,19 @@ import (
 	"github.com/relay/relay/internal/evidence/rowset"
 )
 
-// noteRestart counts a sweep that has given way, and reports if that keeps happening.
-func (a *Auditor) noteRestart(ctx context.Context, conn *pgx.Conn, s *sweep, gaveWay *rowset.GaveWayError) {
-	if s.done == nil { // it has run inside a turn; the pauses between the turns count a sweep in the background
-		a.restarts.Spend(gaveWay.Worked)
+// notePause counts the pause before a turn as time that a restarting sweep has taken. No check ends while a migration
+// has its lock, so the wait for a migration is left out.
+func (a *Auditor) notePause() {
+	a.restarts.Spend(a.tick())
+	if a.sweep != nil {
+		a.sweep.counted += a.tick()
 	}
+}
+
+// noteRestart counts a sweep that has given way, and reports if that keeps happening. The sweep's work counts as far as
+// no pause has covered it: a turn waits behind the statement that waits for the sweep, so short pauses cover little.
+func (a *Auditor) noteRestart(ctx context.Context, conn *pgx.Conn, s *sweep, gaveWay *rowset.GaveWayError) {
+	a.restarts.Spend(max(0, gaveWay.Worked-s.counted))
 	if reason := a.restarts.Add(ctx, gaveWay); reason != "" {
 		Starved(ctx, conn, a.Slot.Slot, a.Log, reason)
 	}

@@ -62,6 +62,8 @@ type sweep struct {
 	withNATS     func(context.Context, func(context.Context, *nats.Conn) error) error
 	progress     rowset.Progress // of the turn that waits for it; nil in the background
 
+	counted time.Duration // the pauses between the turns while it ran in the background; only turns use it
+
 	// cancel and done are nil unless it runs in the background. The fields after them are its result, which a turn may
 	// read once done is closed.
 	cancel context.CancelFunc

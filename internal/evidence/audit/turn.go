@@ -58,9 +58,7 @@ func (t *turn) take(ctx, term context.Context) error {
 	}
 	t.now = &now
 	t.alive()
-	// The pause before this turn counts as time that a restarting sweep has taken. No check ends while a migration has
-	// its lock, so the wait for a migration is left out.
-	t.restarts.Spend(t.tick())
+	t.notePause()
 	if err := t.follow(ctx, t.conn, t.nc, t.now); err != nil {
 		return err
 	}
