@@ -89,6 +89,7 @@ func TestCriticalAlertsHandOverToNoLeader(t *testing.T) {
 		"RelayStreamRegressed":  {fault("relay_stream_regressions_total", "0x39 1"), 59},
 		"RelayEventsMissing":    {fault("relay_missing_events", "3x40"), 0},
 		"RelayEventsRolledBack": {fault("relay_rollback_timestamp_seconds", fmt.Sprintf("0x39 %d", atMinute(scraped).Unix())), 59},
+		"RelayIDsRestarted":     {fault(idsRestarted, fmt.Sprintf("0x39 %d", atMinute(scraped).Unix())), 59},
 		"RelayPoison":           {exit("4"), 0},
 		"RelayUnfit":            {exit("5"), 0},
 	}

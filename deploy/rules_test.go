@@ -46,6 +46,8 @@ func pod(exitCode, restarts, ready string) []string {
 	return []string{prefix + "last_terminated_exitcode" + labels + exitCode, prefix + "restarts_total" + labels + restarts, prefix + "ready" + labels + ready}
 }
 
+const idsRestarted = "relay_ids_restarted_timestamp_seconds"
+
 // rollbackAt returns a relay's time of the last rollback. values has a %d for each of the minutes.
 func rollbackAt(relay, values string, minutes ...int) string {
 	var times []any
@@ -142,6 +144,10 @@ func alertTests() []alertTest {
 			`relay_slot_repairs_total{job="relay", instance="a", order="exact"} 0x20 1x100`,
 			fmt.Sprintf("relay_slot_repair_timestamp_seconds%s 0x20 %dx100", one, start().Unix()+600),
 		}, 9, 12, 30},
+		{"RelayIDsRestarted", "at the first scrape, and after the leader has ended", []string{
+			idsRestarted + one + fmt.Sprintf(" %s%d stale", strings.Repeat("NaN ", 20), atMinute(10).Unix()), idsRestarted + two + nans,
+		}, 9, 10, 71},
+		{"RelayIDsRestarted", "the ids keep rising", []string{idsRestarted + one + nans}, 30, 0, 0},
 		{"RelayEventsRolledBack", "for an hour", []string{rollbackAt(one, "0x20 %dx140", 10), rollbackAt(two, nans)}, 9, 69, 71},
 		{"RelayEventsRolledBack", "no relay shows the time for a while", []string{
 			rollbackAt(one, "0x20 %dx4 stale", 10), rollbackAt(two, strings.Repeat("NaN ", 61)+"%dx100", 10),

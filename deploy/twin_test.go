@@ -95,6 +95,7 @@ func zeroInHealthyRelay() []string {
 		"relay_consumer_still_seconds",
 		"relay_events_dropped_total",
 		"relay_foreign_messages_total",
+		"relay_ids_restarted_timestamp_seconds",
 		"relay_lag_seconds",
 		"relay_missing_events",
 		"relay_order_broken_total",

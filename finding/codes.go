@@ -103,6 +103,7 @@ const (
 	ColumnType       Code = "column_type"         // the column's type makes a message that nobody expects
 	IDNotUUID        Code = "id_not_uuid"         // ids come from a sequence, which can start again
 	IDNotUnique      Code = "id_not_unique"       // nothing keeps an id from being used twice
+	IDsRestarted     Code = "ids_restarted"       // a new row has a serial id that the sequence had passed
 	UniqueKey        Code = "unique_key"          // a key without the id may show that the application relies on old rows
 	PoisonWaits      Code = "poison_waits"        // a pending row can never be stored, and no relay runs
 	EventsParked     Code = "events_parked"       // events that can never be stored were left out, and their rows stay
@@ -165,7 +166,7 @@ const (
 	StreamRemade          Code = "stream_remade"            // somebody deleted the stream and made it again
 	EventsKnown           Code = "events_known"             // the stream had the ids of events before they were sent
 	StoredAgain           Code = "stored_again"             // an event may be in the stream twice
-	OrderBroken           Code = "order_broken"             // an event is in the stream, and an earlier one is not
+	OrderBroken           Code = "order_broken"             // an event is in the stream, and an earlier one is not; or the inserts contradict created_at
 	ConsumerStuck         Code = "consumer_stuck"           // messages wait for a consumer, and it acks none
 	ConsumerLate          Code = "consumer_late"            // an event has waited long for a consumer that acks others
 	ConsumersUnknown      Code = "consumers_unknown"        // relay cannot see the consumers, so it cannot report a late one

@@ -136,6 +136,7 @@ func (p *Pump) warnIfShared(own outbox.Origin) {
 func (p *Pump) applyInspection(state slot.State) error {
 	p.catalogue = state
 	p.fallback.observe(state)
+	p.ids.serial = hasSerialIDs(state, p.cfg.Slot.Layout)
 	found := p.outboxFindings(state)
 	p.noteInspection(state, found)
 	if err := p.serverError(state.JudgeServer()); err != nil {

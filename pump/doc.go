@@ -61,6 +61,11 @@
 // A parked event that is inserted again has its old id and a new position. On a replay, the leader finds the second
 // row's message and parks the first again.
 //
+// # What the events show of their producer
+//
+// The leader warns if serial ids begin again (ids.go), and if a transaction's inserts contradict their created_at
+// (insertorder.go). Neither check allocates for an event, or changes what is delivered.
+//
 // # What is left when it dies, and who continues
 //
 //	Standby     nothing.

@@ -76,6 +76,7 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 		p.cfg.Receipts.Notify(l.wake)
 	}
 	p.decoder.Resolve(l.resolve)
+	p.ids.begin(p.newest, l.origin)
 	p.publisher.Begin(l.origin, l.wake)
 	if held.visit {
 		l.beginVisit(now)

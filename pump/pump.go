@@ -55,6 +55,10 @@ type Pump struct {
 	warned    map[string]bool // the findings that are logged already, each as its code and its fix
 	unread    unread
 
+	// What the events show of their producer.
+	ids   idWatch
+	order orderWatch
+
 	// Changes of the protocol.
 	fallback *fallback // nil: sessions stream, if the configuration asks for that
 	toRetake *lease    // the last lease, if it ended to change the protocol, until tryOrRetake drops it

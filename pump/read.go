@@ -125,6 +125,8 @@ func (l *leader) read(deadline time.Time) error {
 				halt.judge(l.publisher.Judge(l.publisher.Next()))
 				continue
 			}
+			l.watchID(l.publisher.Next())
+			l.watchOrder(l.publisher.Next())
 			l.watermark.Event()
 			l.gather.add(l.publisher.Next().Size())
 			l.publisher.Admit()

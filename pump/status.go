@@ -50,6 +50,8 @@ type Status struct {
 	Findings   finding.List  // the warnings and failures of that inspect; never changed, only replaced
 	// RecoveredAt is when the relay last stopped waiting for a fault to end; zero if it never has.
 	RecoveredAt time.Time
+	// IDsRestartedAt is when this process last warned that serial ids have begun again; zero if it never has.
+	IDsRestartedAt time.Time
 	// UnreadSince is when the relay first saw flushed WAL that it has still not read a check later; zero if there is
 	// none.
 	UnreadSince time.Time

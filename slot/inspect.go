@@ -124,6 +124,10 @@ SELECT jsonb_build_object(
 			'columns', (SELECT jsonb_agg(jsonb_build_object('name', a.attname, 'type', format_type(a.atttypid, a.atttypmod),
 					'base', (SELECT format_type(typbasetype, typtypmod) FROM pg_type WHERE oid = a.atttypid AND typtype = 'd'),
 					'not_null', a.attnotnull, 'generated', a.attgenerated <> '', 'identity', a.attidentity = 'a',
+					'serial', CASE WHEN a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype) THEN (
+						SELECT bool_and((SELECT seqincrement = 1 AND seqcache = 1 FROM pg_sequence WHERE seqrelid = d.objid))
+						FROM pg_depend d WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = t.oid
+							AND d.refobjsubid = a.attnum AND d.classid = 'pg_class'::regclass) END,
 					'default', a.atthasdef OR a.attidentity <> '') ORDER BY a.attnum)
 				FROM pg_attribute a WHERE a.attrelid = t.oid AND a.attnum > 0 AND NOT a.attisdropped)) ORDER BY t.nspname, t.relname)
 		FROM t LEFT JOIN published row ON row.schemaname = t.nspname AND row.tablename = t.relname))`

@@ -223,6 +223,7 @@ type Column struct {
 	Generated bool   `json:"generated"` // GENERATED ALWAYS AS (...)
 	Identity  bool   `json:"identity"`  // GENERATED ALWAYS AS IDENTITY
 	Default   bool   `json:"default"`   // it has a default, or is an identity column
+	Serial    bool   `json:"serial"`    // it owns a sequence with increment and cache 1, which issues its values in order
 }
 
 // Column returns the column of that name, or nil.

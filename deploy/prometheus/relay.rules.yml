@@ -330,6 +330,20 @@ groups:
             This alert ends after an hour, whether or not anybody has acted.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#events-rolled-back
 
+      - alert: RelayIDsRestarted
+        # As RelayEventsRolledBack: the range outlasts the process that has warned, and a second restart notifies again.
+        expr: |
+          count_values by (cluster, namespace, job) (
+            "found", max by (cluster, namespace, job) (max_over_time(relay_ids_restarted_timestamp_seconds[1h])) > time() - 3600
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: The serial ids of the outbox have begun again ({{ $labels.job }})
+          description: >-
+            Consumers set new events aside, or skip them as duplicates, as found at {{ $labels.found | humanizeTimestamp }}.
+            Advance the sequence, and retry the dead letters. This alert ends after an hour, whether or not anybody has acted.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#id-used-twice
+
       # By the timestamp, since a new process can repair before the first scrape of its counters.
       - alert: RelaySlotRepaired
         expr: relay_slot_repairs_total > 0 and ignoring (order) time() - relay_slot_repair_timestamp_seconds < 900

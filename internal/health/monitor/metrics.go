@@ -230,12 +230,9 @@ func figures() []metric {
 			},
 		},
 		gauge("relay_last_stored_timestamp_seconds", "Unix time at which this process last stored an event; NaN before the first.",
-			func(s pump.Status, _ time.Time) float64 {
-				if s.LastStored.IsZero() {
-					return math.NaN()
-				}
-				return float64(s.LastStored.UnixNano()) / 1e9
-			}),
+			func(s pump.Status, _ time.Time) float64 { return unixOrNaN(s.LastStored) }),
+		gauge("relay_ids_restarted_timestamp_seconds", "Unix time at which this process last found that serial ids have begun again; NaN if it never has.",
+			func(s pump.Status, _ time.Time) float64 { return unixOrNaN(s.IDsRestartedAt) }),
 		gauge("relay_lag_bytes", "WAL past the slot's confirmed_flush_lsn, as of the last poll.",
 			ofSlot(func(s *slot.Slot) *int64 { return s.UnconfirmedBytes })),
 		gauge("relay_slot_retained_bytes", "WAL retained by the slot, as of the last poll.",
@@ -271,6 +268,13 @@ func truth(b bool) float64 {
 		return 1
 	}
 	return 0
+}
+
+func unixOrNaN(t time.Time) float64 {
+	if t.IsZero() {
+		return math.NaN()
+	}
+	return float64(t.UnixNano()) / 1e9
 }
 
 func orNaN(n *int64) float64 {
