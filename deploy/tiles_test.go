@@ -56,12 +56,15 @@ func (c colours) but(changes colours) colours {
 	return changed
 }
 
-// tilesAt returns the tiles of each job at a minute. The job "" has those that show "No data".
+// watchersTile is the one tile whose jobs are not the relays'.
+const watchersTile = "Effects lost"
+
+// tilesAt returns the relays' tiles of each job at a minute. The job "" has those that show "No data".
 func tilesAt(t *testing.T, series []string, minute int) map[string]colours {
 	t.Helper()
 	ask, shown := prometheus(t, series), map[string]colours{}
 	for _, p := range readPanels(t) {
-		if p.Type != "stat" {
+		if p.Type != "stat" || p.Title == watchersTile {
 			continue
 		}
 		if len(p.Targets) != 1 || !p.Targets[0].Instant || p.Targets[0].Range {
@@ -132,5 +135,28 @@ func TestTiles(t *testing.T) {
 	}
 	if got := tilesAt(t, nil, 0); !maps.Equal(got[""], gone) {
 		t.Errorf("without any series:\n got %v\nwant %v", got, gone)
+	}
+}
+
+func TestTopRowTurnsRedForLostEffects(t *testing.T) {
+	t.Parallel()
+	const of = `{job="watch", stream="OUTBOX", consumer="shipping"} `
+	for name, test := range map[string]struct{ lost, unknown, want string }{
+		"none is lost":            {"0x40", "0x40", "green"},
+		"some are lost":           {"0x20 11x19", "0x40", "red"},
+		"some are unknown":        {"0x40", "0x20 1x19", "red"},
+		"they are redelivered":    {"11x20 0x19", "0x40", "green"},
+		"the watcher is gone":     {"0x10 stale", "0x10 stale", "gray"},
+		"it is gone after a loss": {"11x10 stale", "0x10 stale", "red"},
+	} {
+		series := []string{"inbox_lost_effects" + of + test.lost, "inbox_unknown_effects" + of + test.unknown}
+		p, result := firstQuery(t, watchersTile, series)
+		value := math.NaN()
+		if len(result) > 0 {
+			value = result[0].F
+		}
+		if got := p.FieldConfig.Defaults.of(value); got != test.want || p.GridPos.Y != 0 {
+			t.Errorf("%s: the tile is %s at the height %d, want %s at the top", name, got, p.GridPos.Y, test.want)
+		}
 	}
 }
