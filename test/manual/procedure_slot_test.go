@@ -61,7 +61,7 @@ func TestProcedureRenameTable(t *testing.T) {
 	p.outlastDuplicateWindow()
 	p.more(10)
 	p.open("tables.md", "Rename a table")
-	p.exec(p.quoted("ALTER TABLE") + "; CREATE VIEW outbox AS TABLE events_outbox; GRANT ALL ON outbox TO app")
+	p.exec(p.quoted("DO $$") + " CREATE VIEW outbox AS TABLE events_outbox; GRANT ALL ON outbox TO app")
 	p.more(10)
 	setup := p.quoted("relay setup")
 	p.outputHas("relay status", 3, "was renamed to public.events_outbox", "--table public.events_outbox --change-setup")
