@@ -149,7 +149,8 @@ func (i consumerInbox) withoutTimeout(ctx context.Context, do func(ctx context.C
 	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == "42P01" { // undefined_table
 		return &finding.Error{
 			Err: err, Text: where + " has no table inbox_dead in its search_path",
-			Fix: "give the database of the service that consumes, with --inbox-url",
+			Fix: "give the database of the service that consumes, with --inbox-url\n" +
+				"if the inbox's tables have a schema of their own, add options=-csearch_path%3DSCHEMA,public to that URL",
 		}
 	}
 	return err

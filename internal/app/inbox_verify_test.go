@@ -98,3 +98,18 @@ func TestExpiredMessagesAreReported(t *testing.T) {
 	}
 	w.must("explain consumer_expired")
 }
+
+// The database is the right one, but the URL lacks the service's schema.
+func TestHintForInboxURLNamesTheSchema(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.exec(`CREATE SCHEMA inbox; SET search_path = inbox;` + inbox.DDL() + `RESET search_path`)
+	const option = "options=-csearch_path%3DSCHEMA,public"
+	if got := relay(t, w.env, "inbox dead --inbox-url "+w.database); got.code != exitFailed || !strings.Contains(got.stderr, option) {
+		t.Errorf("without the schema: %+v", got)
+	}
+	withSchema := w.database + "&" + strings.Replace(option, "SCHEMA", "inbox", 1)
+	if got := relay(t, w.env, "inbox dead --inbox-url "+withSchema); got.code != exitOK {
+		t.Errorf("after the hint: %+v", got)
+	}
+}

@@ -17,6 +17,7 @@ func (b *Balance) take(m *stream.Message, t Transaction) {
 	case slices.ContainsFunc(b.readers, func(d *durable) bool { return d.concerns(m) }):
 		b.pending = append(b.pending, *m)
 		b.transactions = append(b.transactions, t)
+		b.noteSource(m)
 	case slices.ContainsFunc(b.readers, func(d *durable) bool { return d.filters.concerns(m) }):
 		b.BeforeStart++
 	}

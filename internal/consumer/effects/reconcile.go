@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )
 
@@ -76,6 +77,8 @@ type Balance struct {
 	transactions     []Transaction    // one for each pending message
 	rolledBackRanges rangeFinder      // collects RolledBackAt
 	possible         *Horizon         // the result of possibleHorizon, which scans the records; nil until it is needed
+
+	serialOrigins map[outbox.Origin]bool // of the messages with serial ids
 }
 
 // durable is one of the JetStream consumers of a balance.
@@ -125,6 +128,9 @@ func reconcile(ctx context.Context, reader *stream.Reader, db *Database, slot st
 	for _, b := range report.Consumers {
 		if err == nil {
 			err = b.settle(ctx, reader, db, o)
+		}
+		if err == nil {
+			err = b.countReissued(ctx, db)
 		}
 		b.RolledBackAt = b.rolledBackRanges.texts()
 	}
