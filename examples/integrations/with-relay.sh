@@ -33,7 +33,7 @@ await() {
 
 clean_up() {
   for pid in $started; do
-    kill "$pid" || true
+    kill "$pid" 2>/dev/null || true # it may have ended
     wait "$pid" || true
   done
   if [ -e "$work/data/postmaster.pid" ]; then as_server pg_ctl stop --silent -D data -m immediate; fi
