@@ -78,7 +78,10 @@ func TestDoctorPostgres(t *testing.T) {
 		{"table", func(p *doctorWorld) { p.sql(`DROP TABLE outbox`) }, "!table_missing"},
 		{"view", func(p *doctorWorld) {
 			p.sql(`ALTER TABLE outbox RENAME TO rows`, `CREATE VIEW outbox AS TABLE rows`, `GRANT SELECT ON outbox TO `+role.Username())
-		}, "!table_unfit publication_wider"},
+		}, "!table_missing"}, // it was renamed
+		{"view of another table", func(p *doctorWorld) {
+			p.sql(`CREATE TABLE rows (LIKE outbox)`, `DROP TABLE outbox`, `CREATE VIEW outbox AS TABLE rows`, `GRANT SELECT ON outbox TO `+role.Username())
+		}, "!table_unfit"},
 		{"column", func(p *doctorWorld) { p.sql(`ALTER TABLE outbox DROP payload`) }, "!column_missing"},
 		{"subject column", func(p *doctorWorld) { p.flags = []string{"--subject", p.subject("{tenant}")} }, "!column_missing"},
 		{"generated column", func(p *doctorWorld) {

@@ -168,3 +168,20 @@ func TestCopiedAndSwappedTablePublishesNothingAgain(t *testing.T) {
 	s.Deliver(1)
 	s.ExpectIDs(fixture.EventIDs(6, 11))
 }
+
+// Beside a stranger in the publication, a pattern reports its recorded tables that are gone, unless they have new names.
+func TestRenameOfATableThatAPatternMatched(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := tenants(t, []string{"orders", "billing"}, "*.outbox")
+	w.Exec(`CREATE TABLE stranger (n int); ALTER PUBLICATION ` + w.Publication + ` ADD TABLE stranger`)
+	write(w, "billing", 1)
+	w.Exec(`ALTER TABLE billing.outbox RENAME TO events`)
+	write(w, "orders", 2)
+	harness.Exits(t, w.Start(), 6, "--table '*.outbox' --table billing.events --change-setup")
+
+	w.MustDo("setup", "--table=billing.events", "--change-setup")
+	relay := w.Start("--table=billing.events")
+	w.ExpectIDs(fixture.EventIDs(1, 2))
+	harness.Stopped(t, relay)
+}
