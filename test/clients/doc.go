@@ -13,6 +13,7 @@
 //	callbacks        on_ready, and a function as the database's URL
 //	readiness        a start at which PostgreSQL refuses the claim or the search
 //	sources          two producers or two streams under one name
+//	resets           serial ids that begin again
 //	subjects         the filter, the start time, and messages without a handler
 //	setup            wrong arguments, and other tables, roles and JetStream consumers
 //	prune            the deletion of old ids
@@ -22,8 +23,11 @@
 //	orms             poolOn and session_on, with transactions that overlap or fail
 //	application      instrumentation, listeners for rejections, long integers, and what a failure logs
 //	settings         an application's own adapters, parsers and encodings
+//	libraries        the oldest SQLAlchemy, and the libraries that serve refuses
+//	producers        the manual's inserts with four ORMs
+//	flow             the script and the tests of "In CI"
 //	frameworks       the examples of the page on frameworks, with their probes and unit tests
-//	migration_tools  Alembic and drizzle-kit beside the inbox
+//	migration_tools  Alembic, Django and drizzle-kit beside the inbox and the outbox
 //	packaging        the wheel and the tarball, and the programs of the manual
 //	bundles          bundles of one file, import beside require, and Jest
 //	runtimes         Bun, and the oldest and a recent Python and Node.js

@@ -95,6 +95,7 @@ func TestSessionOn(t *testing.T) {
 		"nests":                  takesEffect,
 		"reads after the commit": takesEffect,
 		"sets a row factory":     takesEffect,
+		"uses its bind":          takesEffect,
 	}
 	onSite(t, "in turn", service, func(s *site) {
 		s.replica()

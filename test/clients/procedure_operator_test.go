@@ -125,6 +125,15 @@ func (o *operator) expectOwed() {
 	o.MustDo("verify", "--inbox-url", o.Database)
 }
 
+// expectOwedInOrder also compares each aggregate's effects with the writer's numbers.
+func (o *operator) expectOwedInOrder() {
+	o.T.Helper()
+	o.expectOwed()
+	o.expectRows(`SELECT id FROM (
+		SELECT e.id, payload < lag(payload) OVER (PARTITION BY o.aggregate_id ORDER BY n) AS overtaken
+		FROM effects e JOIN outbox o ON o.id::text = e.id WHERE jsonb_typeof(payload) = 'number') e WHERE overtaken`)
+}
+
 // steps returns a page from a heading on.
 func (o *operator) steps(page, heading string) string {
 	o.T.Helper()

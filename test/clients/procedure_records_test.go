@@ -62,6 +62,46 @@ func (o *operator) restoreToBeforeASubject() {
 	o.expectOwed()
 }
 
+// The backup's rows in inbox_held are older than every lost event, and must take effect before them.
+func (o *operator) restoreWithWaitingRows() {
+	o.leaveRowsBehind(func() { o.owe(placed, 6) })
+	o.Exec(`CREATE TABLE backup AS TABLE inbox_held`)
+	o.add()
+	o.owe(placed, 9)
+	o.expectOwed()
+	o.stopAll()
+	o.Exec(`TRUNCATE effects, processed_events; INSERT INTO inbox_held OVERRIDING SYSTEM VALUE TABLE backup`)
+
+	steps := o.steps("reference/effects.md", "Redelivering lost effects")
+	harness.Says(o.T, "the steps", steps, "scaling.md#switch-it-off")
+	o.Exec(o.block(o.steps("scaling.md", "Switch it off"), "INSERT INTO inbox_dead"))
+	o.redeliver(steps)
+	o.add("CONCURRENCY=4")
+	o.expectOwedInOrder()
+}
+
+// No attempt at the event is counted, so only the runbook's statement lets the later events pass.
+func (o *operator) eventThatEndsTheProcess() {
+	var id string
+	o.leaveRowsBehind(func() {
+		o.Exec(`INSERT INTO outbox (topic, aggregate_id, payload) VALUES ('order.placed', 'order-0', '"dies"')`)
+		id = o.Text(`SELECT id FROM outbox`)
+		o.WaitCount(1)
+		o.owe(placed, 6)
+	})
+	o.exitCode(o.replica("CONCURRENCY=4", "ATTEMPTS=1"))
+
+	statement := o.block(o.steps("runbook.md", "Held events"), "INSERT INTO inbox_dead")
+	o.Exec(strings.Replace(statement, "'ID'", "'"+id+"'", 1))
+	o.add("CONCURRENCY=4")
+	o.Await(`NOT EXISTS (SELECT FROM inbox_held)`)
+	o.expectDead(id)
+	o.restart(cured)
+	o.Exec(`INSERT INTO owed VALUES ($1)`, id)
+	o.retryAll()
+	o.expectOwed()
+}
+
 // The restored rows have the ids and the start, so even a recreated consumer doubles nothing.
 func (o *operator) droppedTables() {
 	o.migrated()

@@ -213,12 +213,3 @@ func (r rollout) forcedRollback() {
 	r.add()
 	r.expectOwedInOrder()
 }
-
-// expectOwedInOrder also compares each aggregate's effects with the writer's numbers.
-func (r rollout) expectOwedInOrder() {
-	r.T.Helper()
-	r.expectOwed()
-	r.expectRows(`SELECT id FROM (
-		SELECT e.id, payload < lag(payload) OVER (PARTITION BY o.aggregate_id ORDER BY n) AS overtaken
-		FROM effects e JOIN outbox o ON o.id::text = e.id WHERE jsonb_typeof(payload) = 'number') e WHERE overtaken`)
-}

@@ -43,6 +43,8 @@ func runProcedures(t *testing.T, service program, mark func(testing.TB)) {
 		"removed subject":                 {(*operator).removedSubject, mark},
 		"narrowed filter":                 {(*operator).narrowedFilter, mark},
 		"restore to before a subject":     {(*operator).restoreToBeforeASubject, mark},
+		"restore with waiting rows":       {(*operator).restoreWithWaitingRows, mark},
+		"event that ends the process":     {(*operator).eventThatEndsTheProcess, mark},
 		"dropped tables":                  {(*operator).droppedTables, mark},
 		"split":                           {(*operator).split, mark},
 		"way out of a failing event":      {(*operator).wayOutOfAFailingEvent, mark},

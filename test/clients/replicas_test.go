@@ -184,10 +184,10 @@ func lastAttemptFailsSlowly(s *site) {
 	}
 }
 
-// If the replica whose handlers hang kept the event, its third attempt would make a dead letter.
+// If the replica whose handlers hang kept the event, its fourth attempt would make a dead letter.
 func hangingReplicaYields(s *site) {
 	s.publish("hangs")
-	s.awaitLog(s.replica("TIMEOUT=11", "ATTEMPTS=3"), ready)
+	s.awaitLog(s.replica("TIMEOUT=11", "ATTEMPTS=4"), ready)
 	s.awaitCalls(1)
 	s.replica(cured)
 	s.expectEffects("hangs")
@@ -209,8 +209,8 @@ func pinnedReplicaKeepsItsEvents(s *site) {
 	s.publish("hangs")
 	hanging := s.replica("TIMEOUT=1", "ATTEMPTS=1000")
 	s.awaitCalls(1)
-	s.replica(cured)
-	s.awaitCalls(3)
+	s.awaitLog(s.replica(cured), ready)
+	s.awaitCalls(s.calls() + 2)
 	s.expectRows(`SELECT id FROM effects`)
 	s.terminate(hanging)
 	s.expectEffects("hangs")

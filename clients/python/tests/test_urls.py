@@ -15,6 +15,7 @@ SECRET = "s3cret"
         pytest.param("postgres://me:p%40ss%2F@db/shop", {"user": "me", "password": "p@ss/"}, id="an encoded password"),
         pytest.param("host=db dbname=shop", {"host": "db", "dbname": "shop"}, id="libpq's keywords"),
         pytest.param(" postgres://db/shop\n", {"host": "db", "dbname": "shop"}, id="white space around it"),
+        pytest.param(" ", {"connect_timeout": 3}, id="a blank, which leaves all to libpq's variables"),
         pytest.param("postgres://db", {"target_session_attrs": "read-write"}, id="the primary by default"),
         pytest.param("postgres://db?connect_timeout=9", {"connect_timeout": "9"}, id="the URL overrides a default"),
     ],
@@ -29,7 +30,6 @@ def test_a_database_url_becomes_parameters(url: str, want: dict[str, str]) -> No
     [
         pytest.param(None, id="an unset variable"),
         pytest.param("", id="an empty variable"),
-        pytest.param(" \n", id="only white space"),
         pytest.param(f"mysql://me:{SECRET}@db/shop", id="another scheme"),
         pytest.param(f"postgres://me:p@{SECRET}@db/shop", id="an @ in the password"),
         pytest.param(f"postgres://me:p/{SECRET}@db/shop", id="a slash in the password"),

@@ -81,7 +81,7 @@ export class Claims {
    */
   async #resolveConflict(event: Event, fingerprint?: Buffer): Promise<string | undefined> {
     const substitute = fingerprint && substituteOf(event, fingerprint, await this.#storedFingerprint(event));
-    // Without the plain id's claim, a collision would pass for a lost effect, and its redelivery for a new event.
+    // A prune must keep the plain id while the stream has this message, because `relay verify` looks for it.
     if (substitute || isRepaired(event)) await this.#renew(event.id);
     if (substitute) {
       if (await this.#insert(substitute)) return substitute;

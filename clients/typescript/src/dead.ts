@@ -12,7 +12,7 @@ const STORE = `INSERT INTO inbox_dead (consumer, ${COLUMNS}, reason, attempts)
 // A request for a retry is a negative number of attempts.
 // Several calls of serve can share a name, each with its own stream. So a dead letter of another stream is retried
 // here only if this call has a handler for its subject.
-const FIND_REQUEST = `SELECT event_id AS id, attempts FROM inbox_dead
+const FIND_REQUEST = `SELECT event_id AS id, attempts::int FROM inbox_dead
   WHERE consumer = $1 AND attempts < 0 AND (stream = $2 OR subject ~ $3) ORDER BY stream_sequence LIMIT 1`;
 const REQUEST = "WHERE consumer = $1 AND event_id = $2 AND attempts = $3";
 const RESTORE_CLAIM = `INSERT INTO processed_events (consumer, event_id) VALUES ($1, $2)
@@ -20,7 +20,7 @@ const RESTORE_CLAIM = `INSERT INTO processed_events (consumer, event_id) VALUES 
 const TAKE_REQUEST = `DELETE FROM inbox_dead ${REQUEST} RETURNING ${SELECTED}`;
 const END_REQUEST = `UPDATE inbox_dead SET attempts = -attempts, failed_at = now(), reason = $4 ${REQUEST}`;
 
-/** One request to retry a dead letter. Each later request for the same event has other attempts. */
+/** One request to retry a dead letter. A later `relay inbox retry` of the same event has other attempts. */
 export type Request = { id: string; attempts: number };
 
 /** Returns the id of a request's event, as the log shows it. */

@@ -92,7 +92,8 @@ async function acceptsWrites(client: pg.Client): Promise<boolean> {
 
 /** Throws a SetupError if pg uses pg-native, which can neither send several statements at once nor hang up. */
 function refuseNativeClient(): void {
-  if ("native" in new pg.Client()) {
+  // This client never connects. Without ssl, PGSSLNEGOTIATION could make its constructor throw.
+  if ("native" in new pg.Client({ ssl: true })) {
     throw new SetupError("pg-native is not supported: run serve in a process without NODE_PG_FORCE_NATIVE");
   }
 }

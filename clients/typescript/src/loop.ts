@@ -19,9 +19,10 @@ const PAUSE = 1000;
 /**
  * The time for which a loop that has failed stays away from its event, so that a waiting replica gets the next attempt.
  *
- * It exceeds both the delay of a nak and the time between the searches of an idle replica.
+ * It exceeds both the delay of a nak and a fetch, after which an idle replica can search the queues.
  */
 const YIELD = 1100;
+const LONGEST_SEARCH_WAIT = 5000;
 const YIELD_ROW_EVERY = 10_000;
 
 /** What the loops of one call of serve share. */
@@ -176,13 +177,14 @@ export class Loop {
   }
 
   /**
-   * Leaves a failed row to the other replicas for a moment, at most once in ten seconds.
+   * Leaves a failed row to the other replicas until they have searched, at most once in ten seconds.
    *
    * After each quick failure, that would double the time until the event becomes a dead letter.
    */
   async #yieldRow(): Promise<void> {
     if (performance.now() < this.#nextYield) return;
+    // Their searches take about as long as those of this replica, and so are about as far apart.
+    await sleep(YIELD + Math.min(this.#replica.backlog.searchInterval, LONGEST_SEARCH_WAIT));
     this.#nextYield = performance.now() + YIELD_ROW_EVERY;
-    await sleep(YIELD);
   }
 }

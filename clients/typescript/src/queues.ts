@@ -20,7 +20,7 @@ const SERVICE = "WHERE consumer = $1 AND stream = $2";
 const QUEUE = `${SERVICE} AND aggregate_id = $3`;
 const ROW = `${QUEUE} AND place = $4 AND event_id = $5`; // a failover can issue a place again
 const FIRST = `FROM inbox_held ${QUEUE} ORDER BY place LIMIT 1`;
-const TAKEN = `aggregate_id AS queue, place::text, attempts, ${SELECTED}`;
+const TAKEN = `aggregate_id AS queue, place::text, attempts::int, ${SELECTED}`;
 // This skips the rows that other loops have locked. It reserves no row, because its lock ends with the statement.
 const isFree = (locks: string): string => `pg_try_advisory_xact_lock(${locks} # place)`;
 // An index scan would fetch a page for each dead row, whereas the other scans read each page once.
@@ -56,6 +56,7 @@ type Searched = { count: number } & (Found | { queue: null });
 export class Backlog {
   /** The number of rows, as the latest search has counted them, with this replica's changes since. */
   rows = 0;
+  searchInterval = 0;
   nextSearch = 0;
   nextWarning = 0;
   /**
@@ -215,7 +216,8 @@ export class Queues {
     const inWork = `{${[...this.#backlog.inWork]}}`;
     const [found] = (await this.#db.query<Searched>(SEARCH, ...this.#service, this.#locks, inWork)).rows;
     const now = performance.now();
-    this.#backlog.nextSearch = now + searchInterval(now - began);
+    this.#backlog.searchInterval = searchInterval(now - began);
+    this.#backlog.nextSearch = now + this.#backlog.searchInterval;
     this.#backlog.rows = found.count;
     const row = found.queue === null ? undefined : this.#rowOf(found);
     this.#mustSearch = row !== undefined; // a replica that has died leaves several

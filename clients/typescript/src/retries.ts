@@ -1,6 +1,6 @@
 // Serves the requests of `relay inbox retry` and `redeliver`, the oldest first.
 //
-// All replicas take the same request, and those that come later wait for its row. So nothing overtakes a running retry.
+// All replicas take the same request, and those that come later wait for its row. So the retries keep their order.
 
 import type { Config } from "./config.js";
 import { labelOfRequest, type Request } from "./dead.js";

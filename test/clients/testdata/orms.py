@@ -13,6 +13,7 @@ from relay_inbox import Message, serve
 from relay_inbox.sqlalchemy import session_on
 from sqlalchemy import insert, literal, select
 from sqlalchemy.exc import IntegrityError
+from sqlalchemy.ext.asyncio import AsyncConnection as OrmConnection
 from sqlalchemy.ext.asyncio import AsyncSession
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
@@ -106,6 +107,13 @@ async def play(tx: AsyncConnection[Any], message: Message) -> None:
             async with session_on(tx) as session, session.begin():
                 session.add(effect)
             assert effect.n > 0
+        case "uses its bind":
+            async with session_on(tx) as session:
+                assert isinstance(session.bind, OrmConnection)
+                await session.bind.execute(select(literal(1)))
+                await session.bind.run_sync(lambda connection: connection.execute(select(literal(1))))
+                async with AsyncSession(session.bind) as reader:
+                    await write(session, str(await reader.scalar(select(literal("kept")))))
         case "sets a row factory":
             tx.row_factory = dict_row
             async with session_on(tx) as session:

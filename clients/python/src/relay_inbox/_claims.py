@@ -69,7 +69,7 @@ class Claims:
         Return None for a duplicate, and otherwise the substitute id that it has claimed.
         """
         substitute = substitute_of(event, fingerprint, await self._stored_fingerprint(event)) if fingerprint else None
-        # Without the plain id's claim, a collision would pass for a lost effect, and its redelivery for a new event.
+        # A prune must keep the plain id while the stream has this message, because `relay verify` looks for it.
         if substitute or event.is_repaired:
             await self._renew(event.id)
         if substitute:

@@ -111,7 +111,7 @@ class Database:
         """Run a statement in the open transaction, or else in one of its own.
 
         That takes one round trip, because psycopg then quotes the values into the text. The server can log that text,
-        so a payload belongs in an open transaction.
+        so a payload belongs in an open transaction, where only unencodable text makes psycopg quote the values.
         """
         connection = await self.connect()
         if connection.pgconn.transaction_status != TransactionStatus.IDLE:

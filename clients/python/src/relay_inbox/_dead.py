@@ -26,7 +26,7 @@ _END_REQUEST = f"UPDATE inbox_dead SET attempts = -attempts, failed_at = now(), 
 
 @dataclass(frozen=True)
 class Request:
-    """One request to retry a dead letter. Each later request for the same event has other attempts."""
+    """One request to retry a dead letter. A later `relay inbox retry` of the same event has other attempts."""
 
     event_id: str
     attempts: int

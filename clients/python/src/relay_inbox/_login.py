@@ -91,7 +91,7 @@ async def _call_in_thread(function: Callable[[], object]) -> object:
 def _parameters_of(url: object) -> dict[str, Any]:
     """Turn a database URL into psycopg's parameters, with defaults, or raise ValueError if it is malformed."""
     malformed = ValueError("database_url: want postgres://USER:PASSWORD@HOST/DATABASE, with a percent-encoded password")
-    if not (isinstance(url, str) and url.strip()):
+    if not (isinstance(url, str) and url):
         raise malformed
     try:
         parameters = conninfo_to_dict(url.strip())

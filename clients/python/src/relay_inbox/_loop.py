@@ -21,8 +21,9 @@ from ._queues import Backlog, Queues, Row
 
 _PAUSE_SECONDS = 1  # after a failed attempt, and while the queues are full
 # A loop that has failed stays away from its event for this long, so that a waiting replica gets the next attempt.
-# It exceeds both the delay of a nak and the time between the searches of an idle replica.
+# It exceeds both the delay of a nak and a fetch, after which an idle replica can search the queues.
 _YIELD_SECONDS = 1.1
+_LONGEST_SEARCH_WAIT_SECONDS = 5
 _YIELD_ROW_EVERY_SECONDS = 10
 
 
@@ -147,10 +148,12 @@ class Loop:
             self._queues.release(row)
 
     async def _yield_row(self) -> None:
-        """Leave a failed row to the other replicas for a moment, at most once in ten seconds.
+        """Leave a failed row to the other replicas until they have searched, at most once in ten seconds.
 
         After each quick failure, that would double the time until the event becomes a dead letter.
         """
-        if time.monotonic() >= self._next_yield:
-            self._next_yield = time.monotonic() + _YIELD_ROW_EVERY_SECONDS
-            await asyncio.sleep(_YIELD_SECONDS)
+        if time.monotonic() < self._next_yield:
+            return
+        # Their searches take about as long as those of this replica, and so are about as far apart.
+        await asyncio.sleep(_YIELD_SECONDS + min(self._replica.backlog.search_interval, _LONGEST_SEARCH_WAIT_SECONDS))
+        self._next_yield = time.monotonic() + _YIELD_ROW_EVERY_SECONDS

@@ -62,6 +62,7 @@ class Backlog:
     """What a replica knows of the service's rows in inbox_held. The loops share it."""
 
     rows: int = 0  # as the latest search has counted them, with this replica's changes since
+    search_interval: float = 0
     next_search: float = 0
     next_warning: float = 0
     # The places of the rows that this replica's loops are working on.
@@ -198,7 +199,8 @@ class Queues:
         in_work = "{" + ",".join(map(str, self._backlog.in_work)) + "}"
         rows, *found = await self._db.row(_SEARCH, *self._service, in_work, self._locks)
         now = time.monotonic()
-        self._backlog.next_search = now + _search_interval(now - began)
+        self._backlog.search_interval = _search_interval(now - began)
+        self._backlog.next_search = now + self._backlog.search_interval
         self._backlog.rows = rows
         row = None if found[0] is None else self._row_of(tuple(found))
         self._must_search = row is not None  # a replica that has died leaves several

@@ -30,6 +30,9 @@ async def session_on(tx: AsyncConnection[Any]) -> AsyncIterator[AsyncSession]:
 
     Its transactions are savepoints, and the sessions of concurrent tasks take turns. The attempt fails if a session
     stays open, or rolls back a statement from outside it. Objects keep their attributes after a commit.
+
+    session.bind is a connection. A second session on it shares this one's transaction, and no check notices if one
+    undoes the other's writes. Call session_on(tx) again instead.
     """
     turn = _inner_turn.get(None) or _turns.setdefault(tx, asyncio.Lock())
     with must_finish(), _setting(_tx, tx), _setting(_inner_turn, asyncio.Lock()):
