@@ -7,6 +7,9 @@
 # It needs Go, git, and PostgreSQL's server programs (apt install postgresql, brew install postgresql).
 set -eu
 
+# The settings for your own servers must not apply to the new ones.
+for variable in PGSSLMODE $(env | grep -oE '^(RELAY|NATS)_[A-Z_]+'); do unset "$variable"; done
+
 work=$(mktemp -d)
 PATH=$work:$(pg_config --bindir):$PATH
 started=
@@ -40,7 +43,7 @@ clean_up() {
   rm -rf "$work"
 }
 trap clean_up EXIT
-trap 'exit 1' INT TERM
+trap 'exit 1' HUP INT PIPE TERM
 
 # Install relay, and the NATS server that relay is tested with.
 [ -d ../relay ] || git clone https://github.com/relay/relay ../relay
@@ -48,7 +51,10 @@ GOBIN=$work go -C ../relay install . github.com/nats-io/nats-server/v2
 
 # PostgreSQL listens only on a socket in the private folder, so it needs no password.
 as_server initdb -D data -U postgres -A trust -E UTF8 --no-sync >/dev/null
-as_server env PGPORT=5432 pg_ctl start --silent -D data -l postgres.log -o "-h '' -k $work -c wal_level=logical"
+as_server env PGPORT=5432 pg_ctl start --silent -D data -l postgres.log -o "-h '' -k '$work' -c wal_level=logical" || {
+  cat "$work/postgres.log" >&2
+  exit 1
+}
 export DATABASE_URL="postgresql://postgres@localhost:5432/postgres?host=$work"
 
 # NATS chooses a free port, and writes its URL to a file once it is ready.
@@ -60,7 +66,6 @@ export NATS_URL
 
 # Run your migrations here. One that drops the outbox after relay setup would stop delivery.
 
-unset RELAY_DATABASE_URL # it would override DATABASE_URL
 relay setup --ordered-ids >/dev/null
 relay run --listen '' 2>"$work/relay.log" &
 started="$! $started"

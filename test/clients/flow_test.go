@@ -39,7 +39,7 @@ func developmentBlock(t *testing.T, words string) string {
 }
 
 // playFlow pastes the commands of "In CI" in a folder beside a clone. The test runs twice on the same servers, so that
-// its fixture also drops tables under a relay that has delivered.
+// its fixture also drops tables under a relay that has delivered. The script must then pass a failure's exit code on.
 func playFlow(t *testing.T, dir, commands, passed string) {
 	t.Helper()
 	if _, _, err := sandbox.FullPostgres(t.Context(), 0); err != nil {
@@ -55,13 +55,19 @@ func playFlow(t *testing.T, dir, commands, passed string) {
 	if err := os.Symlink(clone, filepath.Join(dir, "..", "relay")); err != nil {
 		t.Fatal(err)
 	}
-	twice := strings.Replace(commands, "sh with-relay.sh ", `sh with-relay.sh sh -ec '"$@"; "$@"; echo "$DATABASE_URL"' - `, 1)
-	output := harness.Execute(t, dir, "bash", "-ec", withoutDownloads+twice)
+	const (
+		twiceAndFail = `sh with-relay.sh sh -ec '"$@"; "$@"; echo "$DATABASE_URL"; exit 7' - `
+		showExitCode = `trap 'echo "exit code $?"; exit 0' EXIT; `
+	)
+	commands = strings.Replace(commands, "sh with-relay.sh ", twiceAndFail, 1)
+	output := harness.Execute(t, dir, "bash", "-ec", showExitCode+withoutDownloads+commands)
+	harness.Says(t, "the script", output, "exit code 7")
 	if harness.Lines(output, passed) != 2 {
 		t.Fatalf("want %q twice:\n%s", passed, output)
 	}
 	_, servers, _ := strings.Cut(output, "?host=")
-	if _, err := os.Stat(strings.TrimSpace(servers)); servers == "" || err == nil {
+	servers, _, _ = strings.Cut(servers, "\n")
+	if _, err := os.Stat(servers); servers == "" || err == nil {
 		t.Errorf("the script has left its servers' folder %q", servers)
 	}
 }
