@@ -113,10 +113,10 @@ func (t *Table) LargeObjects(payload *Column) finding.Finding {
 // table judges whether j.Table exists, is logged, and has the layout's columns.
 func (j *judge) table() {
 	t := j.Table
-	newName, renamed := j.newName(j.cfg)
 	switch {
-	case renamed:
-		j.addTable("table", finding.Fail, finding.TableMissing, renameFix(j.cfg, j.newNames(j.cfg)), "was renamed to %s", newName)
+	case len(j.newNamesOfTable(j.cfg)) > 0:
+		renamed := j.newNames(j.cfg)
+		j.addTable("table", finding.Fail, finding.TableMissing, renamed.fix(j.cfg), "was renamed to %s", renamed.describe(j.cfg.Table))
 		return
 	case t == nil:
 		j.addTable("table", finding.Fail, finding.TableMissing, j.missingTableFix(), "does not exist%s", j.otherTable())

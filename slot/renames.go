@@ -15,10 +15,10 @@ import (
 // OID alone does not make such a row an event: a table that was filled with copies, and then swapped for the outbox,
 // has the same history. So only a name that the slot's record has with that OID counts as a former name.
 
-// Owner returns the table of cfg to which the rows of another name belong: the table that the slot has served under
+// owner returns the table of cfg to which the rows of another name belong: the table that the slot has served under
 // that name, or the parent of a child. It is zero for the rows of any other table. If a table of cfg had that name
 // while the slot did not serve it, the error is a *finding.Error around an *outbox.TableError.
-func (s State) Owner(cfg Config, source outbox.Source) (outbox.Table, error) {
+func (s State) owner(cfg Config, source outbox.Source) (outbox.Table, error) {
 	i := slices.IndexFunc(s.Tables, func(t Table) bool { return t.OID == source.OID })
 	if i < 0 {
 		return s.Parent(source.OID), nil
@@ -38,7 +38,7 @@ func (s State) Owner(cfg Config, source outbox.Source) (outbox.Table, error) {
 // lacks.
 func (s State) Decoder(cfg Config) *outbox.Decoder {
 	decoder := outbox.NewDecoder(cfg.Tables, cfg.Layout)
-	decoder.Resolve(func(source outbox.Source) (outbox.Table, error) { return s.Owner(cfg, source) })
+	decoder.Resolve(func(source outbox.Source) (outbox.Table, error) { return s.owner(cfg, source) })
 	return decoder
 }
 
@@ -88,51 +88,93 @@ func (s State) followRenames(cfg Config, m *Mark) {
 	}
 }
 
-// newName returns the present name of the table that cfg has under a former one. A view may have taken that name, for
-// the writers that still use it. s and cfg must be narrowed to one table.
-func (s State) newName(cfg Config) (name outbox.Table, renamed bool) {
+// newNamesOfTable returns the present names of the tables that the record has under the name of cfg's table, if that is
+// gone. There are several after an earlier swap, or with inheritance children, and the record does not tell which of
+// them the application writes to. A view may have taken the former name, for the writers that still use it. s and cfg
+// must be narrowed to one table.
+func (s State) newNamesOfTable(cfg Config) (names []outbox.Table) {
 	if s.Table.HoldsRows() {
-		return name, false
+		return nil
 	}
-	// The inheritance children of a renamed table are in Others too, but were recorded after it.
 	for _, oid := range s.Publication.record().Serves[cfg.Slot][cfg.Table.String()] {
 		if i := slices.IndexFunc(s.Others, func(o outbox.Source) bool { return o.OID == oid && o.Fits }); i >= 0 {
-			return s.Others[i].Name, true
+			names = append(names, s.Others[i].Name)
 		}
 	}
-	return name, false
+	return names
 }
 
-// newNames is newName for all tables of cfg.
-func (s State) newNames(cfg Config) map[outbox.Table]outbox.Table {
-	all := map[outbox.Table]outbox.Table{}
+// renames has the possible new names of tables, by their former names.
+type renames map[outbox.Table][]outbox.Table
+
+// newNames is newNamesOfTable for all tables of cfg.
+func (s State) newNames(cfg Config) renames {
+	all := renames{}
 	for cfg, one := range s.Each(cfg) {
-		if name, renamed := one.newName(cfg); renamed {
-			all[cfg.Table] = name
+		if names := one.newNamesOfTable(cfg); len(names) > 0 {
+			all[cfg.Table] = names
 		}
 	}
 	return all
 }
 
-// renameFix returns the steps that give the relays the new names of their tables.
-func renameFix(cfg Config, newNames map[outbox.Table]outbox.Table) string {
-	kept := slices.DeleteFunc(slices.Clone(cfg.Tables), func(t outbox.Table) bool { return newNames[t] != outbox.Table{} })
-	cfg.Tables = slices.Concat(kept, slices.SortedFunc(maps.Values(newNames), compareNames))
+// describe returns the new name of a table for a message.
+func (r renames) describe(former outbox.Table) string {
+	if names := r[former]; len(names) > 1 {
+		return "one of " + join(names)
+	}
+	return r[former][0].String()
+}
+
+// formerNames returns the former names in order.
+func (r renames) formerNames() []outbox.Table {
+	return slices.SortedFunc(maps.Keys(r), compareNames)
+}
+
+// fix returns the steps that give the relays the new names of their tables.
+func (r renames) fix(cfg Config) string {
+	cfg.Tables = slices.DeleteFunc(slices.Clone(cfg.Tables), func(t outbox.Table) bool { return len(r[t]) > 0 })
+	var placeholders string
+	for _, former := range r.formerNames() {
+		if names := r[former]; len(names) == 1 {
+			cfg.Tables = append(cfg.Tables, names[0])
+		} else {
+			placeholders += " --table NEW_NAME"
+		}
+	}
 	command := cfg.Command("relay setup")
 	if cfg.TableNames() == outbox.DefaultTable { // Command omits that name, and the stored one would stay
 		command += " --table " + quote.Shell(outbox.DefaultTable)
 	}
-	return command + " --change-setup\nthen start the relays, with the new name wherever --table or RELAY_TABLE has the former one"
+	return command + placeholders + " --change-setup\n" +
+		"then start the relays, with the new name wherever --table or RELAY_TABLE has the former one"
 }
 
 func compareNames(a, b outbox.Table) int { return strings.Compare(a.String(), b.String()) }
 
-// renamedError returns the failure of a relay whose tables were renamed.
-func renamedError(cfg Config, newNames map[outbox.Table]outbox.Table) *finding.Error {
-	former := slices.MinFunc(slices.Collect(maps.Keys(newNames)), compareNames)
+// failure returns the error of a relay whose tables were renamed.
+func (r renames) failure(cfg Config) *finding.Error {
+	former := r.formerNames()[0]
 	return &finding.Error{
 		Code: finding.TableUnlisted, Err: &outbox.TableError{Table: former, Reason: "it was renamed"},
-		Text: fmt.Sprintf("slot %q serves %s under its new name %s, which --table lacks", cfg.Slot, former, newNames[former]),
-		Fix:  renameFix(cfg, newNames),
+		Text: fmt.Sprintf("slot %q serves %s under a new name, %s, which --table lacks", cfg.Slot, former, r.describe(former)),
+		Fix:  r.fix(cfg),
 	}
+}
+
+// JudgeRenames fails if a table of cfg was renamed. It is for a caller that is about to create the missing tables: a new
+// table would take over the record of the former name, and the renamed one would then join anew, with its pending rows
+// as pre-existing ones. So the fix also says how to get a new table on purpose.
+func (s State) JudgeRenames(cfg Config) finding.List {
+	renamed := s.newNames(cfg)
+	if len(renamed) == 0 {
+		return nil
+	}
+	former := renamed.formerNames()[0]
+	fix := renamed.fix(cfg) + "\n" +
+		"or, if the application has left that table for good, create an empty one, and then repeat this command:\n" +
+		"relay outbox create --table " + quote.Shell(former.String())
+	j := newJudge(s, cfg)
+	j.Add(finding.Fail, "table", finding.TableMissing, fix, "table %s%s was renamed to %s", former, j.on, renamed.describe(former))
+	return j.List
 }

@@ -232,7 +232,7 @@ func (s State) lacking(cfg Config) []outbox.Source {
 // Resolve decides about rows of a table that cfg lacks: see [outbox.Decoder.Resolve]. If the slot serves the table, the
 // error is a *finding.Error around an *outbox.TableError.
 func (s State) Resolve(cfg Config, source outbox.Source) (outbox.Table, error) {
-	owner, err := s.Owner(cfg, source)
+	owner, err := s.owner(cfg, source)
 	if err != nil || owner != (outbox.Table{}) {
 		return owner, err
 	}
@@ -245,8 +245,8 @@ func (s State) Resolve(cfg Config, source outbox.Source) (outbox.Table, error) {
 // unlisted returns the error for served tables that cfg lacks. Its fix repeats command with those tables, or releases
 // them. A table that the record does not have under its present name is released by its OID.
 func (s State) unlisted(cfg Config, command string, sources ...outbox.Source) error {
-	if newNames := s.newNames(cfg); len(newNames) > 0 {
-		return renamedError(cfg, newNames)
+	if renamed := s.newNames(cfg); len(renamed) > 0 {
+		return renamed.failure(cfg)
 	}
 	names := make([]outbox.Table, len(sources))
 	release := "relay slot release"

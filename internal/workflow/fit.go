@@ -17,8 +17,9 @@ import (
 )
 
 // checkTables is the step of Setup that checks the tables before anything is created. It refuses a server in recovery,
-// and tables whose columns do not fit the layout, and logs doctor's other warnings about the rows. Supervisors repeat
-// setup at each start, so it skips the tables of an established slot, unless the set-up is to change.
+// the former name of a renamed table, and tables whose columns do not fit the layout, and logs doctor's other warnings
+// about the rows. Supervisors repeat setup at each start, so it skips the columns and rows of an established slot's
+// tables, unless the set-up is to change.
 func (p Pipeline) checkTables(ctx context.Context) error {
 	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		state, err := slot.Inspect(ctx, conn, p.Slot)
@@ -27,6 +28,9 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 		}
 		if state.InRecovery { // its slot would seem to be lost
 			return state.JudgeServer().Err()
+		}
+		if err := state.JudgeRenames(p.Slot).Err(); err != nil {
+			return err
 		}
 		seen := servers.WithoutStream(state)
 		established := state.Slot != nil && !seen.Fresh(p.Slot)

@@ -116,6 +116,70 @@ func TestPendingRowsUnderAFormerName(t *testing.T) {
 	}
 }
 
+// A supervisor repeats setup at each deployment, also at one that has renamed the table and not the setting.
+func TestSetupUnderAFormerNameCreatesNothing(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := fixture.NewScene(t, harness.Config{})
+	s.Deliver(3)
+	s.Stop()
+	s.Write(2)
+	s.Exec(`ALTER TABLE outbox RENAME TO events`)
+	s.WriteTo("events", "a", 2)
+
+	for _, command := range [][]string{{"setup"}, {"setup", "--change-setup"}} {
+		code, _, refusal := s.Do(command...)
+		if created := s.Text(`SELECT (to_regclass('outbox') IS NOT NULL)::text`); code != 1 || created != "false" {
+			t.Fatalf("%q exits with %d; table created: %s\n%s", command, code, created, refusal)
+		}
+		harness.Says(t, "setup", refusal, "was renamed to public.events", "--table public.events --change-setup")
+	}
+
+	s.Table = "public.events"
+	s.MustDo("setup", "--change-setup")
+	s.Run()
+	s.ExpectIDs(fixture.EventIDs(1, 7))
+	s.WaitRecorded()
+	s.MustDo("verify")
+}
+
+// A team sets its table aside for an empty one, by the steps that setup prints. Later it renames the new one, too, and
+// the record then has two tables under the former name.
+func TestTableSetAsideOnPurpose(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := fixture.NewScene(t, harness.Config{})
+	s.Deliver(3)
+	s.Stop()
+	s.Write(2)
+	s.Exec(`ALTER TABLE outbox RENAME TO outbox_old`)
+	_, _, refusal := s.Do("setup")
+	harness.Says(t, "setup", refusal, "relay outbox create", "--table public.outbox")
+	s.MustDo(slices.Concat([]string{"outbox", "create"}, s.Args("setup")[1:])...) // the printed line has all flags of setup
+	s.MustDo("setup")
+	s.Deliver(1)
+	s.ExpectIDs(fixture.EventIDs(1, 6))
+	s.WaitRecorded()
+	s.MustDo("status")
+	s.Stop()
+
+	s.Exec(`ALTER TABLE outbox RENAME TO events`)
+	s.WriteTo("events", "a", 2)
+	for _, command := range []string{"setup", "status", "doctor"} {
+		_, out, errs := s.Do(command, "--json")
+		harness.Says(t, command, out+errs, "was renamed to one of public.outbox_old, public.events", "--table NEW_NAME --change-setup")
+	}
+	s.Table = "public.events"
+	s.MustDo("setup", "--change-setup")
+	oid := s.Text(`SELECT 'outbox_old'::regclass::oid::text`)
+	harness.Exits(t, s.Start(), 6, "also serves public.outbox_old", "relay slot release --relation "+oid)
+	s.MustDo("slot", "release", "--relation", oid)
+	s.Run()
+	s.ExpectIDs(fixture.EventIDs(1, 8))
+	s.WaitRecorded()
+	s.MustDo("verify")
+}
+
 // The table is the same under its new name, so the rows that it has missed are not taken for pre-existing ones.
 func TestRenameHidesNoMissingRow(t *testing.T) {
 	t.Parallel()
@@ -158,13 +222,15 @@ func TestCopiedAndSwappedTablePublishesNothingAgain(t *testing.T) {
 	const cause = "it got rows while its name was public.copied"
 	harness.Exits(t, s.Start(), 6, cause, "relay repair")
 	s.WaitSlotFree()
-	_, status, _ := s.Do("status", "--json")
-	harness.Says(t, "status", status, cause, "relay repair")
+	for _, command := range []string{"status", "doctor"} {
+		_, out, _ := s.Do(command, "--json")
+		harness.Says(t, command, out, cause, "relay repair")
+	}
 	if got := s.IDs(); !slices.Equal(got, fixture.EventIDs(6, 8)) {
 		t.Fatalf("the stream has %q", got)
 	}
 
-	s.Do("repair", "--yes")
+	s.MustDo("repair", "--yes")
 	s.Deliver(1)
 	s.ExpectIDs(fixture.EventIDs(6, 11))
 }
