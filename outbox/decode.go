@@ -136,6 +136,8 @@ func (d *Decoder) needAll(parts []templatePart) []templatePart {
 
 // Know takes the OID of an outbox table, whose rows under any other name are then an error. Without it, the resolver
 // decides about them.
+//
+// Deprecated: Use [Decoder.Resolve], whose resolver gets the OID, and can also accept the rows under a former name.
 func (d *Decoder) Know(oid uint32, table Table) { d.known[oid] = table }
 
 // Reset forgets the tables of an earlier session.
