@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/relay/relay/internal/consumer/inboxrow"
 	"github.com/relay/relay/internal/text/wildcard"
+	"github.com/relay/relay/outbox"
 )
 
 // consumerConfigs returns the JetStream consumers that the service wants: one, or one for each partition.
@@ -121,7 +123,7 @@ func canHave(stream jetstream.StreamConfig, subject string) bool {
 	})
 }
 
-// ensureConsumer creates a consumer, or adds the wanted subjects to the one that exists.
+// ensureConsumer creates a consumer, or gives the one that exists the wanted subjects and number of partitions.
 func ensureConsumer(
 	ctx context.Context, db DB, stream jetstream.Stream, want jetstream.ConsumerConfig, start recordedStart,
 	log *slog.Logger,
@@ -140,11 +142,37 @@ func ensureConsumer(
 	if err != nil {
 		return nil, err
 	}
+	if err := renumber(ctx, stream, consumer, want); err != nil { // the service works without that
+		log.Warn("the JetStream consumer keeps its former number of partitions, which relay status reports", "reason", err)
+	}
 	if found := differences(consumer.CachedInfo().Config, want); len(found) > 0 {
 		log.Warn("the JetStream consumer has other settings than this service, and keeps them: nats consumer edit changes them, and its --filter flags replace all subjects",
 			"differences", strings.Join(found, "; "))
 	}
 	return consumer, nil
+}
+
+// renumber updates the number of partitions in a consumer's metadata, which relay status compares with the subject's.
+// A consumer without that number stays as it is, because its user may lack the permission to update it.
+func renumber(ctx context.Context, stream jetstream.Stream, consumer jetstream.Consumer, want jetstream.ConsumerConfig) error {
+	wanted := want.Metadata[outbox.PartitionsKey]
+	present := consumer.CachedInfo().Config.Metadata[outbox.PartitionsKey]
+	if wanted == "" || present == "" || present == wanted {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	defer cancel()
+	// An update overwrites what another replica has added since the consumer was read, so it follows a read at once.
+	info, err := untilKnown(ctx, consumer.Info)
+	if err != nil {
+		return err
+	}
+	config := info.Config
+	config.Metadata = map[string]string{}
+	maps.Copy(config.Metadata, info.Config.Metadata)
+	config.Metadata[outbox.PartitionsKey] = wanted
+	_, err = updateConsumer(ctx, stream, config)
+	return err
 }
 
 // findOrCreateConsumer returns the JetStream consumer as it is, or creates it if it is missing. A new one may lack its

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -83,6 +84,7 @@ func JudgeExpired(all []Consumer, level finding.Level) (l finding.List) {
 func JudgePartitions(all []Consumer, subject string, level finding.Level) (l finding.List) {
 	filters, _ := outbox.PartitionFilters(subject) // one for each partition; an error means that there are none
 	prefix, _, _ := strings.Cut(subject, "{")
+	hasPrefix := func(filter string) bool { return strings.HasPrefix(filter, prefix) }
 	reported := map[string]bool{}
 	for _, c := range all {
 		config := c.info.Config
@@ -92,7 +94,7 @@ func JudgePartitions(all []Consumer, subject string, level finding.Level) (l fin
 		// The consumers of one service have the same name, apart from the partition's number at its end.
 		service := madeFor + " " + strings.TrimRight(c.Name, "0123456789")
 		// A stream can have other writers, whose consumers may have any number of partitions.
-		ofThisRelay := c.cutOff || len(filters) > 0 && strings.HasPrefix(config.FilterSubject, prefix)
+		ofThisRelay := c.cutOff || len(filters) > 0 && slices.ContainsFunc(c.Subjects(), hasPrefix)
 		differs := madeFor != strconv.Itoa(len(filters)) && ofThisRelay
 		switch {
 		case partitioned && reported[service]:
