@@ -3,7 +3,9 @@ package clients
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -19,7 +21,9 @@ type workload struct {
 	service               program
 	replicas, concurrency int
 	workMillis, events    int
+	partitions            int
 	clustered             bool // three NATS servers
+	distant               bool // each round trip to a server takes a millisecond more
 }
 
 func benchServices(b *testing.B) map[string]program {
@@ -32,14 +36,36 @@ func BenchmarkRates(b *testing.B) {
 	for language, service := range benchServices(b) {
 		b.Run(language, func(b *testing.B) {
 			compare(b, []workload{
-				{"empty,1x1", service, 1, 1, 0, 1500, false},
-				{"50ms,1x8", service, 1, 8, 50, 640, false},
-				{"cluster,empty,1x1", service, 1, 1, 0, 640, true},
-				{"cluster,200ms,1x1", service, 1, 1, 200, 16, true},
-				{"cluster,200ms,1x8", service, 1, 8, 200, 192, true},
-				{"cluster,200ms,3x8", service, 3, 8, 200, 576, true},
-				{"cluster,50ms,1x32", service, 1, 32, 50, 768, true},
+				{name: "empty,1x1", service: service, replicas: 1, concurrency: 1, events: 1500},
+				{name: "50ms,1x8", service: service, replicas: 1, concurrency: 8, workMillis: 50, events: 640},
+				{name: "cluster,empty,1x1", service: service, replicas: 1, concurrency: 1, events: 640, clustered: true},
+				{name: "cluster,200ms,1x1", service: service, replicas: 1, concurrency: 1, workMillis: 200, events: 16, clustered: true},
+				{name: "cluster,200ms,1x8", service: service, replicas: 1, concurrency: 8, workMillis: 200, events: 192, clustered: true},
+				{name: "cluster,200ms,3x8", service: service, replicas: 3, concurrency: 8, workMillis: 200, events: 576, clustered: true},
+				{name: "cluster,50ms,1x32", service: service, replicas: 1, concurrency: 32, workMillis: 50, events: 768, clustered: true},
 			})
+		})
+	}
+}
+
+// BenchmarkPartitions compares partitions with concurrency, and with more partitions:
+// TMPDIR=/var/tmp go test ./test/clients -run '^$' -bench Partitions -benchtime 5x -timeout 1h
+func BenchmarkPartitions(b *testing.B) {
+	for language, service := range benchServices(b) {
+		b.Run(language, func(b *testing.B) {
+			loads := []workload{
+				{name: "1ms,concurrency8", concurrency: 8, events: 320, distant: true},
+				{name: "1ms,8", concurrency: 1, partitions: 8, events: 1280, distant: true},
+				{name: "1ms,64", concurrency: 1, partitions: 64, events: 2560, distant: true},
+				{name: "cluster,8", concurrency: 1, partitions: 8, events: 1280, clustered: true},
+				{name: "200ms,8", concurrency: 1, partitions: 8, workMillis: 200, events: 128},
+				{name: "200ms,32", concurrency: 1, partitions: 32, workMillis: 200, events: 512},
+			}
+			for i := range loads {
+				loads[i].service = service
+				loads[i].replicas = 1
+			}
+			compare(b, loads)
 		})
 	}
 }
@@ -52,8 +78,8 @@ func BenchmarkDefault(b *testing.B) {
 	for language, service := range benchServices(b) {
 		b.Run(language, func(b *testing.B) {
 			compare(b, []workload{
-				{"present", service, 1, 1, 0, 1500, false},
-				{"first", released[language], 1, 1, 0, 1500, false},
+				{name: "present", service: service, replicas: 1, concurrency: 1, events: 1500},
+				{name: "first", service: released[language], replicas: 1, concurrency: 1, events: 1500},
 			})
 		})
 	}
@@ -78,16 +104,20 @@ func compare(b *testing.B, workloads []workload) {
 // go test ./test/clients -run '^$' -bench Memory -benchtime 1x -timeout 1h
 func BenchmarkMemory(b *testing.B) {
 	for language, service := range benchServices(b) {
-		b.Run(language, func(b *testing.B) {
-			var mebibytes []int64
-			load := workload{service: service, replicas: 1, concurrency: 8, events: 50_000}
-			startBenchServers(b, "off").drain(b, load, func(replica *sandbox.Process) {
-				usage, err := replica.Usage()
-				sandbox.Require(b, err)
-				mebibytes = append(mebibytes, usage.RSSBytes>>20)
+		for _, load := range []workload{
+			{name: "concurrency", service: service, replicas: 1, concurrency: 8, events: 50_000},
+			{name: "partitions", service: service, replicas: 1, concurrency: 1, partitions: 8, events: 50_000},
+		} {
+			b.Run(language+","+load.name, func(b *testing.B) {
+				var mebibytes []int64
+				startBenchServers(b, "off").drain(b, load, func(replica *sandbox.Process) {
+					usage, err := replica.Usage()
+					sandbox.Require(b, err)
+					mebibytes = append(mebibytes, usage.RSSBytes>>20)
+				})
+				b.Log("MiB:", mebibytes)
 			})
-			b.Log("MiB:", mebibytes)
-		})
+		}
 	}
 }
 
@@ -111,9 +141,15 @@ func (s benchServers) drain(b *testing.B, load workload, eachTenth func(*sandbox
 	w := s.backlog(b, load)
 	defer func() { sandbox.Require(b, w.JS.DeleteStream(b.Context(), w.StreamName)) }() // each turn has the default name
 	env := []string{
-		"CONSUMER=shipping", "SUBJECTS=>",
+		"CONSUMER=shipping", (&site{partitions: load.partitions}).withTemplates("SUBJECTS=>"),
 		"DATABASE_URL=" + w.Database, "NATS_URL=" + w.NC.ConnectedUrl(),
 		fmt.Sprint("CONCURRENCY=", load.concurrency),
+	}
+	if load.distant {
+		w.PGProxy.Delay(time.Millisecond / 2)
+		w.NATSProxy.Delay(time.Millisecond / 2)
+		database := strings.Replace(w.Database, s.pg.Addr(), w.PGProxy.Addr(), 1)
+		env = append(env, "DATABASE_URL="+database, "NATS_URL=nats://"+w.NATSProxy.Addr())
 	}
 	if load.workMillis > 0 {
 		env = append(env, fmt.Sprint("WORK_MS=", load.workMillis))
@@ -132,11 +168,12 @@ func (s benchServers) drain(b *testing.B, load workload, eachTenth func(*sandbox
 	}
 	// The first effect of each loop has taken its time before the clock starts.
 	const rateSQL = `SELECT (count(*) - $1) / extract(epoch FROM max(at) - min(at))::float8 FROM effects`
-	sandbox.Require(b, w.Conn.QueryRow(b.Context(), rateSQL, load.replicas*load.concurrency).Scan(&rate))
+	sandbox.Require(b, w.Conn.QueryRow(b.Context(), rateSQL, load.replicas*max(load.concurrency, load.partitions)).Scan(&rate))
 	return rate
 }
 
-// backlog stores the events. Each aggregate has four, which lie 16 messages apart.
+// backlog stores the events. Each aggregate has four, which lie 16 messages apart. With partitions, each
+// partition gets the same number of events, so that all loops are busy until the end.
 func (s benchServers) backlog(b *testing.B, load workload) *harness.World {
 	const timed = `ALTER TABLE effects ADD at timestamptz DEFAULT clock_timestamp()`
 	config := harness.Config{Postgres: s.pg, DDL: []string{ownTables, timed}, NoSlot: true, StreamName: "OUTBOX"}
@@ -150,6 +187,10 @@ func (s benchServers) backlog(b *testing.B, load workload) *harness.World {
 		m := event(id)
 		m.Subject = w.Subject("order.placed")
 		m.Header.Set(outbox.HeaderAggregateID, fmt.Sprint(i/64, i%16))
+		if load.partitions > 0 {
+			m.Subject = w.Subject(fmt.Sprint(i%load.partitions, ".order.placed"))
+			m.Header.Set(outbox.HeaderAggregateID, fmt.Sprint(i/(4*load.partitions), i%load.partitions))
+		}
 		_, err := w.JS.PublishMsg(b.Context(), m)
 		sandbox.Require(b, err)
 	}

@@ -29,7 +29,7 @@ const (
 	retriesForEachFault = 4
 )
 
-// Replicas in both languages and of different concurrency share one service.
+// Replicas in both languages and of different concurrency, or with partitions, share one service.
 func TestSeededFaults(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -40,7 +40,14 @@ func TestSeededFaults(t *testing.T) {
 			if round > 0 {
 				sandbox.Full(t)
 			}
-			if found := runFaults(t, 10, services...); found != (damage{}) {
+			if found := runFaults(t, 10, 0, services...); found != (damage{}) {
+				t.Errorf("%+v", found)
+			}
+		})
+		t.Run(fmt.Sprint("partitions, seed ", round), func(t *testing.T) {
+			t.Parallel()
+			sandbox.Full(t)
+			if found := runFaults(t, 10, 4, services...); found != (damage{}) {
 				t.Errorf("%+v", found)
 			}
 		})
@@ -62,7 +69,7 @@ func TestSeededFaultsNeedTheRuleOfTheFirstRow(t *testing.T) {
 		}
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			t.Parallel()
-			if found := runFaults(t, 5, service); found.misplaced == 0 {
+			if found := runFaults(t, 5, 0, service); found.misplaced == 0 {
 				t.Errorf("the run does not notice: %+v", found)
 			}
 		})
@@ -84,8 +91,8 @@ type stormySite struct {
 }
 
 // runFaults draws each kind of fault in turn, in a random order, while events are in work.
-func runFaults(t *testing.T, faults int, services ...program) (found damage) {
-	s := newStormySite(t, services)
+func runFaults(t *testing.T, faults, partitions int, services ...program) (found damage) {
+	s := newStormySite(t, partitions, services)
 	kinds := []func(){s.killReplica, s.stopReplica, s.freezeReplica, s.crashPostgres, s.crashNATS}
 	for range faults / len(kinds) {
 		for _, kind := range s.random.Perm(len(kinds)) {
@@ -104,7 +111,7 @@ func runFaults(t *testing.T, faults int, services ...program) (found damage) {
 	return found
 }
 
-func newStormySite(t *testing.T, services []program) *stormySite {
+func newStormySite(t *testing.T, partitions int, services []program) *stormySite {
 	broker, err := sandbox.StartNATSProcess(t.Context(), sandbox.NATSConfig{SyncAlways: true})
 	sandbox.Require(t, err)
 	t.Cleanup(func() { _ = broker.Close() })
@@ -114,7 +121,7 @@ func newStormySite(t *testing.T, services []program) *stormySite {
 		DDL: []string{ownTables, recordOrder}, NoSlot: true,
 	})
 	s := &stormySite{
-		site: &site{Scene: scene, concurrency: 8}, random: sandbox.Random(t),
+		site: &site{Scene: scene, concurrency: 8, partitions: partitions}, random: sandbox.Random(t),
 		pg: pg, broker: broker, services: services, numbers: map[int]int{},
 	}
 	s.impatientConsumer()
@@ -126,7 +133,11 @@ func newStormySite(t *testing.T, services []program) *stormySite {
 
 func (s *stormySite) startReplica(i int) {
 	s.service = s.services[s.random.IntN(len(s.services))]
-	s.replicas[i] = s.replica(fmt.Sprint("CONCURRENCY=", []int{1, 3, 8}[i]), "WORK_MS=30", "TIMEOUT=3")
+	concurrency := []int{1, 3, 8}[i]
+	if s.partitions > 0 {
+		concurrency = 1
+	}
+	s.replicas[i] = s.replica(fmt.Sprint("CONCURRENCY=", concurrency), "WORK_MS=30", "TIMEOUT=3")
 	s.awaitLog(s.replicas[i], ready)
 }
 

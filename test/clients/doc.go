@@ -18,6 +18,7 @@
 //	setup            wrong arguments, and other tables, roles and JetStream consumers
 //	prune            the deletion of old ids
 //	queues           concurrency, and its rows in inbox_held
+//	partitions       the token {partition:N}, and what a site needs for it
 //	chaos            a seeded run of faults, with replicas of different concurrency
 //	procedure_*      the manual's steps that change a consumer, also beside an earlier release
 //	orms             poolOn and session_on, with transactions that overlap or fail

@@ -35,7 +35,7 @@ func hungReplica(s *site) {
 	s.Await(hasWritten)
 	s.awaitLog(s.replica(cured), ready)
 	s.awaitLog(hung, "a handler is slow")
-	consumer, err := s.JS.Consumer(s.T.Context(), "OUTBOX", "shipping")
+	consumer, err := s.JS.Consumer(s.T.Context(), "OUTBOX", s.durable())
 	s.Must(err)
 	if deliveries := consumer.CachedInfo().Delivered.Consumer; deliveries != 1 {
 		s.T.Errorf("%d deliveries", deliveries)
@@ -143,14 +143,14 @@ func deletedConsumer(s *site) {
 	s.publish("1")
 	replica := s.replica()
 	s.expectEffects("1")
-	s.Must(s.JS.DeleteConsumer(ctx, "OUTBOX", "shipping"))
+	s.Must(s.JS.DeleteConsumer(ctx, "OUTBOX", s.durable()))
 	s.publish("2")
 	s.expectEffects("1", "2")
 
 	// While anybody listens to the subject of the fetches, NATS does not answer them with "no responders".
-	_, err := s.NC.Subscribe("$JS.API.CONSUMER.MSG.NEXT.OUTBOX.shipping", func(*nats.Msg) {})
+	_, err := s.NC.Subscribe("$JS.API.CONSUMER.MSG.NEXT.OUTBOX."+s.durable(), func(*nats.Msg) {})
 	s.Must(err)
-	s.Must(s.JS.DeleteConsumer(ctx, "OUTBOX", "shipping"))
+	s.Must(s.JS.DeleteConsumer(ctx, "OUTBOX", s.durable()))
 	s.publish("3")
 	s.expectEffects("1", "2", "3")
 

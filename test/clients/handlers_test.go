@@ -161,7 +161,7 @@ func oddMessages(s *site) {
 	s.terminate(replica)
 	s.replica("SUBJECTS=outbox.*.placed", cured)
 	s.retryAll()
-	s.expectRows(`SELECT id FROM effects WHERE seen = 'outbox.büro.placed Zürich 李 408' ORDER BY n`, "o'b%s$1", "is permanent")
+	s.expectRows(`SELECT id FROM effects WHERE seen LIKE 'outbox.%büro.placed Zürich 李 408' ORDER BY n`, "o'b%s$1", "is permanent")
 }
 
 // The claim is sent with BEGIN, so the client quotes its values, including the fingerprint.
@@ -188,7 +188,8 @@ func unreadableHeader(s *site) {
 	s.Must(err)
 	defer conn.Close()
 	const login = `CONNECT {"user": "admin", "pass": "secret", "headers": true}`
-	_, err = fmt.Fprintf(conn, "%s\r\nHPUB %s %d %d\r\n%s1\r\n", login, placed, len(headers), len(headers)+1, headers)
+	subject := s.partitioned(placed, s.aggregate)
+	_, err = fmt.Fprintf(conn, "%s\r\nHPUB %s %d %d\r\n%s1\r\n", login, subject, len(headers), len(headers)+1, headers)
 	s.Must(err)
 	s.WaitCount(1)
 	s.replica()
@@ -233,15 +234,15 @@ func commandsOfRelay(s *site) {
 	s.MustDo("outbox", "create")
 	s.MustDo("slot", "create")
 	s.Exec(`ALTER TABLE outbox ALTER aggregate_id SET DEFAULT 'order-1'`)
-	s.Deliver(3)
+	s.Deliver(3, s.subjectFlag())
 	s.replica("SUBJECTS=outbox.a", "START=1")
 	ids := fixture.EventIDs(1, 3)
 	s.expectEffects(ids...)
 	s.Exec(`WITH lost AS (DELETE FROM effects WHERE id = $1) DELETE FROM processed_events WHERE event_id = $1`, ids[0])
 	inboxURL := "--inbox-url=" + s.Database
-	harness.Says(s.T, "verify", harness.Answer(s.World, "verify", "--json", inboxURL), `"lost": 1`)
+	harness.Says(s.T, "verify", harness.Answer(s.World, "verify", "--json", inboxURL, s.subjectFlag()), `"lost": 1`)
 	s.MustDo("inbox", "redeliver", "--consumer=shipping", inboxURL)
 	s.Await(`NOT EXISTS (SELECT FROM inbox_dead)`)
 	s.expectEffects(ids[1], ids[2], ids[0])
-	s.MustDo("verify", inboxURL)
+	s.MustDo("verify", inboxURL, s.subjectFlag())
 }

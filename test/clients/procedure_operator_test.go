@@ -122,7 +122,7 @@ func (o *operator) expectOwed() {
 		o.T.Fatalf("%s effects are missing, and %s are doubled or unwanted", missing, surplus)
 	}
 	o.expectDead()
-	o.MustDo("verify", "--inbox-url", o.Database)
+	o.MustDo("verify", "--inbox-url", o.Database, o.subjectFlag())
 }
 
 // expectOwedInOrder also compares each aggregate's effects with the writer's numbers.

@@ -46,6 +46,9 @@ func runProcedures(t *testing.T, service program, mark func(testing.TB)) {
 		"restore with waiting rows":       {(*operator).restoreWithWaitingRows, mark},
 		"event that ends the process":     {(*operator).eventThatEndsTheProcess, mark},
 		"dropped tables":                  {(*operator).droppedTables, mark},
+		"changed partitions":              {(*operator).changedPartitions, mark},
+		"wrong number of partitions":      {(*operator).wrongNumberOfPartitions, mark},
+		"name for each partition":         {(*operator).nameForEachPartition, mark},
 		"split":                           {(*operator).split, mark},
 		"way out of a failing event":      {(*operator).wayOutOfAFailingEvent, mark},
 	} {

@@ -32,7 +32,7 @@ func (s *site) hold(stream, aggregate, id string) {
 	s.T.Helper()
 	s.Exec(`INSERT INTO inbox_held (consumer, stream, aggregate_id, event_id, stream_sequence, subject, headers, payload, due_at)
 		VALUES ('shipping', $1, $2, $3, 1, $4, jsonb_build_object('Nats-Msg-Id', ARRAY[$3]), $5, now() - interval '1 min')`,
-		stream, aggregate, id, placed, event(id).Data)
+		stream, aggregate, id, s.partitioned(placed, aggregate), event(id).Data)
 }
 
 func aggregatesRunAtOnce(s *site) {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
-	"github.com/relay/relay/test/reference"
 )
 
 const (
@@ -65,7 +64,7 @@ func silentNATSWithTLS(s *site) {
 func (s *site) useEncryptedNATS() []string {
 	authority := filepath.Join(s.T.TempDir(), "nats.pem")
 	s.Must(sandbox.WriteKeyPair(authority))
-	broker := sandbox.EncryptedNATSWithPermissions(s.T, reference.Checklist(s.T, nil), authority)
+	broker := sandbox.EncryptedNATSWithPermissions(s.T, checklistFor(s.T, s.partitions), authority)
 	stream := s.Stream().CachedInfo().Config
 	nc, err := nats.Connect("tls://admin:secret@"+broker.Addr(), nats.RootCAs(authority), nats.Timeout(sandbox.Patience))
 	s.Must(err)
@@ -111,7 +110,7 @@ func sessionsBehindALock(s *site) {
 	_, err := migration.Exec(s.T.Context(), `SET application_name = migration; BEGIN; LOCK processed_events`)
 	s.Must(err)
 	s.publish("next")
-	s.expectLevelSessions(replica, s.concurrency)
+	s.expectLevelSessions(replica, s.loops())
 	s.Must(migration.Close(s.T.Context()))
 	s.expectEffects("first", "next")
 }

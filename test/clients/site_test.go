@@ -19,7 +19,6 @@ import (
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/fixture"
 	"github.com/relay/relay/test/harness"
-	"github.com/relay/relay/test/reference"
 )
 
 const (
@@ -40,13 +39,14 @@ type site struct {
 	*fixture.Scene
 	service     program
 	concurrency int    // of a package's replicas
+	partitions  int    // of the subjects, or 0
 	aggregate   string // of each event that names none, so that those keep their order
 	dir         string // see readyFile
 }
 
 func newSite(t *testing.T, service program) *site {
 	t.Helper()
-	broker := sandbox.NATSWithPermissions(t, reference.Checklist(t, nil))
+	broker := sandbox.NATSWithPermissions(t, checklistFor(t, mostPartitions))
 	return &site{service: service, concurrency: 1, Scene: fixture.NewScene(t, harness.Config{
 		NATSURL: "nats://admin:secret@" + broker.Addr(), NATSAddr: broker.Addr(), StreamName: "OUTBOX",
 		DDL: []string{ownTables}, NoSlot: true,
@@ -105,7 +105,11 @@ func (s *site) replica(env ...string) *sandbox.Process {
 	if s.concurrency > 1 {
 		usual = append(usual, "CONCURRENCY="+strconv.Itoa(s.concurrency))
 	}
-	return s.service.start(s.T, append(usual, env...)...)
+	env = append(usual, env...)
+	for i, variable := range env {
+		env[i] = s.withTemplates(variable)
+	}
+	return s.service.start(s.T, env...)
 }
 
 func (p program) start(t testing.TB, env ...string) *sandbox.Process {
@@ -184,24 +188,32 @@ func (s *site) publishMsg(m *nats.Msg) {
 	if s.aggregate != "" && m.Header != nil && m.Header.Get(outbox.HeaderAggregateID) == "" {
 		m.Header.Set(outbox.HeaderAggregateID, s.aggregate)
 	}
+	key := cmp.Or(m.Header.Get(outbox.HeaderAggregateID), s.aggregate)
+	m = &nats.Msg{Subject: s.partitioned(m.Subject, key), Header: m.Header, Data: m.Data}
 	sandbox.WaitFor(s.T, harness.Limit, "the message is stored", func() (bool, error) {
 		ack, err := s.JS.PublishMsg(s.T.Context(), m)
 		return err == nil && !ack.Duplicate, err
 	})
 }
 
-// impatientConsumer creates the JetStream consumer with a short ack_wait, so that an unanswered event soon comes again.
-func (s *site) impatientConsumer() jetstream.Consumer {
+// impatientConsumer creates the JetStream consumers with a short ack_wait, so that an unanswered event soon comes again.
+// It returns the one of the site's aggregate.
+func (s *site) impatientConsumer() (own jetstream.Consumer) {
 	s.T.Helper()
-	config := jetstream.ConsumerConfig{Durable: "shipping", FilterSubject: placed, MaxAckPending: 1, AckWait: time.Second}
-	if s.service.script == goScript {
-		config = inbox.ConsumerConfig("shipping")
-		config.FilterSubject = placed
-		handOverSoon(&config)
+	for i, durable := range s.durables() {
+		config := jetstream.ConsumerConfig{Durable: durable, MaxAckPending: 1, AckWait: time.Second}
+		if s.service.script == goScript {
+			config = inbox.ConsumerConfig(durable)
+			handOverSoon(&config)
+		}
+		config.FilterSubject = s.withToken(placed, strconv.Itoa(i))
+		consumer, err := s.JS.CreateConsumer(s.T.Context(), "OUTBOX", config)
+		s.Must(err)
+		if durable == s.durable() {
+			own = consumer
+		}
 	}
-	consumer, err := s.JS.CreateConsumer(s.T.Context(), "OUTBOX", config)
-	s.Must(err)
-	return consumer
+	return own
 }
 
 // awaitIdle waits until the service has acked all its messages, and has emptied its queues.
@@ -216,10 +228,21 @@ func (s *site) awaitIdle() *jetstream.ConsumerInfo {
 	return info
 }
 
-func (s *site) awaitAcks() (info *jetstream.ConsumerInfo) {
+// awaitAcks waits for the acks of all JetStream consumers, and returns the info of the one of the site's aggregate.
+func (s *site) awaitAcks() (own *jetstream.ConsumerInfo) {
+	s.T.Helper()
+	for _, durable := range s.durables() {
+		if info := s.awaitAcksOf(durable); durable == s.durable() {
+			own = info
+		}
+	}
+	return own
+}
+
+func (s *site) awaitAcksOf(durable string) (info *jetstream.ConsumerInfo) {
 	s.T.Helper()
 	sandbox.WaitFor(s.T, 2*harness.Limit, "all messages are acked", func() (bool, error) {
-		consumer, err := s.JS.Consumer(s.T.Context(), "OUTBOX", "shipping")
+		consumer, err := s.JS.Consumer(s.T.Context(), "OUTBOX", durable)
 		if err != nil {
 			return false, err
 		}

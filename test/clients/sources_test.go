@@ -77,5 +77,6 @@ func retryOfAnotherStream(s *site) {
 // requestRetry stores a dead letter of the site's aggregate, with a request for its retry.
 func (s *site) requestRetry(stream, subject, id string) {
 	s.Exec(`INSERT INTO inbox_dead SELECT 'shipping', $1, $2, count(*), $3,
-		jsonb_build_object('Relay-Aggregate-Id', ARRAY[$4]), '1', 'no stock', -2 FROM inbox_dead`, id, stream, subject, s.aggregate)
+		jsonb_build_object('Relay-Aggregate-Id', ARRAY[$4]), '1', 'no stock', -2 FROM inbox_dead`,
+		id, stream, s.partitioned(subject, s.aggregate), s.aggregate)
 }

@@ -93,7 +93,7 @@ func sessionsWithoutStandby(s *site) {
 	}
 	s.requireStandby(pg, "absent")
 	replica := s.replica(login, "TIMEOUT=3600")
-	s.expectLevelSessions(replica, 2*s.concurrency)
+	s.expectLevelSessions(replica, 2*s.loops())
 	s.expectRows(`SELECT count(*)::text FROM inbox_held`, "20")
 
 	s.requireStandby(pg, "")

@@ -61,7 +61,7 @@ func startTime(s *site, subjects string) {
 	}
 	s.replica("SUBJECTS="+subjects, fmt.Sprint("START=", start.Unix()))
 	s.expectEffects("new")
-	s.Must(s.JS.DeleteConsumer(s.T.Context(), "OUTBOX", "shipping"))
+	s.Must(s.JS.DeleteConsumer(s.T.Context(), "OUTBOX", s.durable()))
 	s.publish("backlog")
 	s.expectEffects("new", "backlog")
 	s.expectDead()

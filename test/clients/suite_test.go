@@ -66,7 +66,7 @@ func announceSkip(t *testing.T, language, variable string) {
 	_, _ = fmt.Fprintf(terminal, "skipped: the tests of %s, which need %s (see CONTRIBUTING.md)\n", language, variable)
 }
 
-// runSuite runs all cases with a package, and those about effects also with concurrency.
+// runSuite runs all cases with a package, and those about effects also with concurrency and with partitions.
 func runSuite(t *testing.T, service program) {
 	runCases(t, service, 1, effectCases(), guardCases(), runtimeCases(), retryCases(), setupCases())
 	t.Run("concurrency 4", func(t *testing.T) {
@@ -79,9 +79,33 @@ func runSuite(t *testing.T, service program) {
 		sandbox.Full(t)
 		runCases(t, service, 4, runtimeCases(), retryCases())
 	})
+	t.Run("4 partitions", func(t *testing.T) {
+		t.Parallel()
+		sandbox.Long(t)
+		runCases(t, service, 1, inPartitions(partitionCases()))
+	})
+	t.Run("effects with 4 partitions", func(t *testing.T) {
+		t.Parallel()
+		sandbox.Full(t)
+		runCases(t, service, 1, inPartitions(effectCases(), guardCases(), retryCases(), runtimeCases()))
+	})
 }
 
 type cases = map[string]func(*site)
+
+// inPartitions returns the cases for a service with four partitions.
+func inPartitions(lists ...cases) cases {
+	all := cases{}
+	for _, list := range lists {
+		for name, play := range list {
+			all[name] = func(s *site) {
+				s.partitions = 4
+				play(s)
+			}
+		}
+	}
+	return all
+}
 
 func runCases(t *testing.T, service program, concurrency int, lists ...cases) {
 	for _, list := range lists {
@@ -217,5 +241,17 @@ func queueCases() cases {
 		"idle connections break":   idleConnectionsBreak,
 		"max_waiting":              moreLoopsThanMaxWaiting,
 		"wrong set-up":             wrongSetupForConcurrency,
+	}
+}
+
+// partitionCases run only with partitions.
+func partitionCases() cases {
+	return cases{
+		"partitions run at once": partitionsRunAtOnce,
+		"stuck partition":        pruneWaitsForEachPartition,
+		"leftovers":              leftoversOfAnotherNumber,
+		"acks of one partition":  acksOfOnePartition,
+		"filters":                filtersOfPartitions,
+		"concurrency":            concurrencyBesidePartitions,
 	}
 }

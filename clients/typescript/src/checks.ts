@@ -1,4 +1,7 @@
 // What a replica does before its first fetch, after an outage, and every five seconds.
+//
+// The check of the service concerns all loops. That of a JetStream consumer concerns only the loops that read it, so more
+// partitions do not pause a loop for longer.
 
 import { Access } from "./access.js";
 import type { Config } from "./config.js";
@@ -7,18 +10,17 @@ import type { Database } from "./database.js";
 import { SetupError } from "./errors.js";
 import { History } from "./history.js";
 import type { Inbox } from "./inbox.js";
+import { Periodic } from "./periodic.js";
 import { Retries } from "./retries.js";
 import { Start } from "./start.js";
 import { prepareTables } from "./tables.js";
-
-const EVERY = 5000;
 
 // This row tells `relay verify` that a service without acks has pruned no ids.
 const REGISTER = `INSERT INTO inbox_horizons (consumer) SELECT $1
   WHERE NOT EXISTS (SELECT FROM processed_events WHERE consumer = $1) ON CONFLICT DO NOTHING`;
 
 /**
- * Checks the role's privileges, the service's start and its JetStream consumer, and runs requested retries.
+ * Checks the role's privileges, the service's start and its JetStream consumers, and runs requested retries.
  *
  * The loops share it, and read its findings in access and start.
  */
@@ -26,27 +28,32 @@ export class Checks {
   readonly access = new Access();
   readonly start: Start;
   readonly #config: Config;
-  readonly #consumer: Consumer;
   readonly #history: History;
   readonly #retries: Retries;
+  readonly #ofService = new Periodic();
+  readonly #ofConsumer: Map<Consumer, Periodic>;
+  /** The consumers that had acks at their latest check. */
+  readonly #acked = new Set<Consumer>();
   #hasTables = false;
-  #running: Promise<void> | undefined;
-  #due = 0;
 
-  constructor(config: Config, consumer: Consumer) {
-    this.start = new Start(config, consumer);
+  constructor(config: Config, consumers: Consumer[]) {
+    this.start = new Start(config, consumers[0]);
     this.#config = config;
-    this.#consumer = consumer;
     this.#history = new History(config);
     this.#retries = new Retries(config);
+    this.#ofConsumer = new Map(consumers.map((consumer) => [consumer, new Periodic()]));
   }
 
   /** Creates what is missing on both servers, or throws a SetupError. It calls no handler. */
   async prepare(db: Database): Promise<void> {
     // Only once: a table that is dropped later must not come back empty.
-    if (!this.#hasTables) await prepareTables(db, this.#config, await this.#consumer.hasAcks());
-    this.#hasTables = true;
-    await this.#inspect(db);
+    if (!this.#hasTables) {
+      for (const consumer of this.#ofConsumer.keys()) this.#noteAcks(consumer, await consumer.hasAcks());
+      await prepareTables(db, this.#config, this.#acked.size > 0);
+      this.#hasTables = true;
+    }
+    await this.#readSettings(db);
+    for (const consumer of this.#ofConsumer.keys()) await this.#checkConsumer(db, consumer);
     if (this.#config.concurrency > 1 && !this.access.queues) {
       throw new SetupError(
         "concurrency needs SELECT, INSERT, UPDATE and DELETE on the table inbox_held, " +
@@ -55,42 +62,61 @@ export class Checks {
     }
   }
 
-  areDue(): boolean {
-    return performance.now() >= this.#due;
+  /** Tells whether a loop that reads this consumer must call run before it goes on. */
+  areDue(consumer: Consumer): boolean {
+    return this.#periodicOf(consumer).isDue() || this.#ofService.isDue();
   }
 
-  areRunning(): boolean {
-    return this.#running !== undefined;
+  mayBeRetrying(): boolean {
+    return this.#ofService.isRunning();
   }
 
   /**
-   * Runs the checks and then the requested retries of dead letters, or waits for the loop that is running them.
+   * Runs the checks that are due for a loop, and the requested retries, or waits for the loop that is running them.
    *
-   * The other loops wait so that no new event overtakes a retry. They also share the running loop's error. If each
-   * tried in turn, each would wait out its own silent connection.
+   * All loops wait for the retries, so that no new event overtakes those.
    */
-  async runWithRetries(db: Database, inbox: Inbox): Promise<void> {
-    await db.connect(); // a loop that gets no connection must not fail the others
-    this.#running ??= this.#run(db, inbox).finally(() => {
-      this.#running = undefined;
-    });
-    await this.#running;
+  async run(db: Database, inbox: Inbox, consumer: Consumer, { evenIfRecent = false } = {}): Promise<void> {
+    const ofConsumer = this.#periodicOf(consumer);
+    if (evenIfRecent || ofConsumer.isDue()) await ofConsumer.run(db, () => this.#checkConsumer(db, consumer));
+    if (evenIfRecent || this.#ofService.isDue()) await this.#ofService.run(db, () => this.#checkService(db, inbox));
   }
 
-  async #run(db: Database, inbox: Inbox): Promise<void> {
-    this.#due = 0;
-    await this.#inspect(db);
+  #periodicOf(consumer: Consumer): Periodic {
+    return this.#ofConsumer.get(consumer) as Periodic;
+  }
+
+  async #checkService(db: Database, inbox: Inbox): Promise<void> {
+    await this.#readSettings(db);
     await this.#retries.serve(inbox);
-    this.#due = performance.now() + EVERY;
   }
 
-  /** Reads the role's privileges and the service's start, ensures the JetStream consumer, and records its filter. */
-  async #inspect(db: Database): Promise<void> {
+  /**
+   * Creates a JetStream consumer if it is missing, checks its settings, and records its filter in inbox_consumers.
+   *
+   * A fetch from a deleted consumer can look as if there were no message.
+   */
+  async #checkConsumer(db: Database, consumer: Consumer): Promise<void> {
+    const info = await consumer.ensure(() => this.#startOfNewConsumer(db));
+    this.#noteAcks(consumer, info.ack_floor.consumer_seq > 0);
+    if (this.#acked.size === 0) await db.query(REGISTER, this.#config.name);
+    await this.#history.record(db, consumer.durable, info);
+  }
+
+  #noteAcks(consumer: Consumer, hasAcks: boolean): void {
+    if (hasAcks) this.#acked.add(consumer);
+    else this.#acked.delete(consumer);
+  }
+
+  /** Returns where a new JetStream consumer begins, by the tables as they are now. */
+  async #startOfNewConsumer(db: Database): Promise<string | undefined> {
+    await this.#readSettings(db);
+    return this.start.ofNewConsumer();
+  }
+
+  /** Reads the role's privileges and the service's start. */
+  async #readSettings(db: Database): Promise<void> {
     await this.access.read(db);
     await this.start.read(db, this.access);
-    // A fetch from a deleted consumer can look as if there were no message.
-    const info = await this.#consumer.ensure(this.start.ofNewConsumer());
-    if (info.ack_floor.consumer_seq === 0) await db.query(REGISTER, this.#config.name);
-    await this.#history.record(db, info);
   }
 }

@@ -3,6 +3,7 @@
 import { types } from "node:util";
 import type { NodeConnectionOptions } from "@nats-io/transport-node";
 import type { Handler } from "./message.js";
+import { durablesOf, patternOf } from "./partitions.js";
 import { isPattern, overlap } from "./subjects.js";
 
 /** The options of serve, which describe one service. Durations are in milliseconds. */
@@ -21,7 +22,11 @@ export interface Service {
   databaseUrl: string | (() => string | Promise<string>);
   /** The URL of a NATS server, or several URLs with commas between them. */
   natsUrl: string;
-  /** The handler for each subject. Subjects can have wildcards, and must not overlap. */
+  /**
+   * The handler for each subject. Subjects can have wildcards, and must not overlap.
+   *
+   * With the token {partition:N} in each, the service handles relay's N partitions at once, each on its own connection.
+   */
   handlers: Record<string, Handler>;
   /** The name of the JetStream stream that has the events; by default OUTBOX. */
   stream?: string;
@@ -114,6 +119,10 @@ export function configOf(service: Service): Config {
     if (!holds) throw new TypeError(`${option}: want ${want}`);
   }
   checkHandlers(c.handlers);
+  const [{ partitions }] = durablesOf(c.name, Object.keys(c.handlers));
+  if (partitions > 0 && c.concurrency > 1) {
+    throw new TypeError("concurrency: leave it out, because each partition already has a loop of its own");
+  }
   return c;
 }
 
@@ -126,13 +135,12 @@ function checkHandlers(handlers: Record<string, Handler>): void {
   for (const [subject, handler] of Object.entries(handlers)) {
     const quoted = JSON.stringify(subject);
     if (!isPattern(subject)) throw new TypeError(`handlers: ${quoted} is no NATS subject`);
-    if (subject.includes("{partition")) {
-      throw new TypeError(`handlers: only Go fills in the partition of ${quoted}: write * in its place`);
-    }
     if (typeof handler !== "function" || types.isGeneratorFunction(handler)) {
       throw new TypeError(`handlers: that of ${quoted} must be an async function of (tx, message)`);
     }
-    const other = Object.keys(handlers).find((other) => other !== subject && overlap(subject, other));
+    const other = Object.keys(handlers).find(
+      (other) => other !== subject && overlap(patternOf(subject), patternOf(other)),
+    );
     if (other)
       throw new TypeError(`handlers: ${quoted} and "${other}" overlap, but an event can have only one handler`);
   }

@@ -16,39 +16,45 @@ import type { Broker } from "./broker.js";
 import type { Config } from "./config.js";
 import { FETCH_WAIT } from "./deliveries.js";
 import { SetupError } from "./errors.js";
+import type { Durable } from "./partitions.js";
 import { overlap, uncovered } from "./subjects.js";
 
 const { ConsumerNotFound, StreamNotFound } = JetStreamApiCodes;
 const PENDING_FILTER = "relay.filter_pending"; // in the metadata, as in Go
+const PARTITIONS = "relay.partitions"; // likewise
 const WARN_EVERY = 300_000;
 const MANUAL = "https://github.com/relay/relay/blob/main/docs/";
 
-/** Creates, checks and reads the service's JetStream consumer. The loops share it. */
+/** Creates, checks and reads one of the service's JetStream consumers. The loops share it. */
 export class Consumer {
+  readonly durable: Durable;
   /** Whether it has only one message in flight. */
   keepsOrder = true;
   readonly #config: Config;
   readonly #broker: Broker;
   readonly #path: string;
   readonly #title: string;
+  #mustTellPartitions: boolean;
   #warned = "";
   #nextWarning = 0;
 
-  constructor(config: Config, broker: Broker) {
+  constructor(config: Config, broker: Broker, durable: Durable) {
+    this.durable = durable;
+    this.#mustTellPartitions = durable.partitions > 0;
     this.#config = config;
     this.#broker = broker;
-    this.#path = `${config.stream}.${config.name}`;
-    this.#title = `the JetStream consumer ${JSON.stringify(config.name)}`;
+    this.#path = `${config.stream}.${durable.name}`;
+    this.#title = `the JetStream consumer ${JSON.stringify(durable.name)}`;
   }
 
   /**
    * Creates the JetStream consumer if it is missing, checks its settings, and returns its info.
    *
-   * A consumer that exists keeps its settings.
+   * start returns where a new consumer begins. One that exists keeps its settings, but for the number of partitions.
    */
-  async ensure(start: string | undefined): Promise<ConsumerInfo> {
-    let info = await this.info().catch((err: unknown) => {
-      if (hasCode(err, ConsumerNotFound)) return this.#create(start);
+  async ensure(start: () => Promise<string | undefined>): Promise<ConsumerInfo> {
+    let info = await this.info().catch(async (err: unknown) => {
+      if (hasCode(err, ConsumerNotFound)) return this.#create(await start());
       throw err;
     });
     if (pendingFilterOf(info.config).length > 0) info = await this.#completeFilter(info.config);
@@ -56,8 +62,11 @@ export class Consumer {
     if (fault) {
       throw new SetupError(`${this.#title} ${fault}; see ${MANUAL}reference/clients.md#the-jetstream-consumer`);
     }
+    // Only once, so that replicas with two numbers do not keep overwriting it.
+    if (this.#mustTellPartitions) info = await this.#tellPartitions(info);
+    this.#mustTellPartitions = false;
     this.keepsOrder = info.config.max_ack_pending === 1;
-    this.#warn(warningsOf(info.config, this.#config));
+    this.#warn(warningsOf(info.config, this.#config.stream, this.durable));
     return info;
   }
 
@@ -81,17 +90,32 @@ export class Consumer {
 
   async #create(start: string | undefined): Promise<ConsumerInfo> {
     const stream = await this.streamInfo();
-    checkSubjects(stream.config, this.#config);
-    const info = await this.#put("create", settingsFor(this.#config, start));
+    checkSubjects(stream.config, this.durable);
+    const info = await this.#put("create", settingsFor(this.durable, start));
     this.#config.log.info(`created ${this.#title}`);
     return info;
   }
 
   /** Gives the consumer the filter that its creation has left in its metadata, and returns its new info. */
-  async #completeFilter(settings: ConsumerConfig): Promise<ConsumerInfo> {
+  #completeFilter(settings: ConsumerConfig): Promise<ConsumerInfo> {
     const metadata = { ...settings.metadata };
     delete metadata[PENDING_FILTER];
-    await this.#put("update", { ...settings, filter_subjects: pendingFilterOf(settings), metadata });
+    return this.#update({ ...settings, filter_subjects: pendingFilterOf(settings), metadata });
+  }
+
+  /**
+   * Writes the service's number of partitions into the consumer's metadata if it differs, and returns the info.
+   *
+   * `relay status` compares that number with the subject's.
+   */
+  async #tellPartitions(info: ConsumerInfo): Promise<ConsumerInfo> {
+    if (isMarkedFor(this.durable, info.config)) return info;
+    return this.#update({ ...info.config, metadata: { ...info.config.metadata, ...metadataOf(this.durable) } });
+  }
+
+  /** Changes the consumer's settings, and returns its new info. */
+  async #update(settings: ConsumerConfig): Promise<ConsumerInfo> {
+    await this.#put("update", settings);
     return this.info(); // a server that has restarted answers an update with the former settings
   }
 
@@ -113,17 +137,27 @@ function hasCode(err: unknown, ...codes: number[]): boolean {
   return err instanceof JetStreamApiError && codes.includes(err.code);
 }
 
-function settingsFor(config: Config, start: string | undefined): Partial<ConsumerConfig> {
+function metadataOf({ partitions }: Durable): Record<string, string> {
+  return partitions > 0 ? { [PARTITIONS]: String(partitions) } : {};
+}
+
+/** Tells whether a consumer's metadata has the service's number of partitions. */
+function isMarkedFor({ partitions }: Durable, settings: ConsumerConfig): boolean {
+  return settings.metadata?.[PARTITIONS] === String(partitions);
+}
+
+function settingsFor(durable: Durable, start: string | undefined): Partial<ConsumerConfig> {
   const settings: Partial<ConsumerConfig> = {
-    name: config.name,
-    durable_name: config.name,
+    name: durable.name,
+    durable_name: durable.name,
     deliver_policy: "all",
     ack_policy: "explicit",
     ack_wait: nanos(10_000),
     max_ack_pending: 1,
     max_deliver: -1,
+    metadata: metadataOf(durable),
   };
-  const subjects = Object.keys(config.handlers).sort();
+  const { subjects } = durable;
   if (start) {
     settings.deliver_policy = "by_start_time";
     settings.opt_start_time = start;
@@ -131,7 +165,7 @@ function settingsFor(config: Config, start: string | undefined): Partial<Consume
   if (subjects.length === 1) return { ...settings, filter_subject: subjects[0] };
   // With a start and several subjects, NATS can begin too late. So the filter follows in a second step, which any
   // replica can take.
-  if (start) return { ...settings, metadata: { [PENDING_FILTER]: subjects.join(" ") } };
+  if (start) return { ...settings, metadata: { ...settings.metadata, [PENDING_FILTER]: subjects.join(" ") } };
   return { ...settings, filter_subjects: subjects };
 }
 
@@ -146,13 +180,11 @@ function pendingFilterOf(settings: ConsumerConfig): string[] {
  *
  * NATS accepts a filter that can match nothing, such as a topic without its prefix.
  */
-function checkSubjects(stream: StreamConfig, config: Config): void {
+function checkSubjects(stream: StreamConfig, durable: Durable): void {
   if (stream.mirror || stream.sources || stream.subject_transform) return; // its messages can have any subject
-  for (const subject of Object.keys(config.handlers)) {
+  for (const subject of durable.subjects) {
     if (!stream.subjects.some((stored) => overlap(subject, stored))) {
-      throw new SetupError(
-        `handlers: "${subject}" is not in the stream ${config.stream}, which has ${stream.subjects}`,
-      );
+      throw new SetupError(`handlers: "${subject}" is not in the stream ${stream.name}, which has ${stream.subjects}`);
     }
   }
 }
@@ -175,19 +207,25 @@ function faultOf(settings: ConsumerConfig, config: Config): string | undefined {
   return undefined;
 }
 
-function warningsOf(settings: ConsumerConfig, config: Config): string[] {
+function warningsOf(settings: ConsumerConfig, stream: string, durable: Durable): string[] {
   const warnings: string[] = [];
   const filters = settings.filter_subjects ?? [settings.filter_subject || ">"];
-  const lacking = uncovered(Object.keys(config.handlers), filters);
+  const lacking = uncovered(durable.subjects, filters);
   if (lacking.length > 0) {
     const flags = [...uncovered(filters, lacking), ...lacking].map((subject) => `--filter=${subject}`);
-    const command = ["nats", "consumer", "edit", config.stream, config.name, ...flags].map(shellWord).join(" ");
+    const command = ["nats", "consumer", "edit", stream, durable.name, ...flags].map(shellWord).join(" ");
     warnings.push(
       `skips the events of ${lacking.join(", ")}, which its filter lacks; ` +
         `follow ${MANUAL}changing-subjects.md#python-and-typescript with this command: ${command}`,
     );
   }
   if (settings.max_ack_pending !== 1) warnings.push("keeps no order, because its max_ack_pending is not 1");
+  if (durable.partitions > 0 && !isMarkedFor(durable, settings)) {
+    warnings.push(
+      `is not marked for this replica's ${durable.partitions} partitions: ` +
+        "give each replica the number of relay's subject, and then restart one",
+    );
+  }
   return warnings;
 }
 

@@ -5,6 +5,7 @@ import type { Config } from "./config.js";
 import type { Database } from "./database.js";
 import { COLUMNS, type Event, type EventRow, fromRow, SELECTED, storable, toRow } from "./event.js";
 import { withShortWaits } from "./locks.js";
+import { patternOf } from "./partitions.js";
 import { asRegex } from "./subjects.js";
 
 const STORE = `INSERT INTO inbox_dead (consumer, ${COLUMNS}, reason, attempts)
@@ -39,7 +40,7 @@ export class DeadLetters {
   constructor(config: Config, db: Database, access: Access) {
     this.#name = config.name;
     this.#stream = config.stream;
-    this.#handled = Object.keys(config.handlers).map(asRegex).join("|");
+    this.#handled = Object.keys(config.handlers).map(patternOf).map(asRegex).join("|");
     this.#db = db;
     this.#access = access;
   }

@@ -68,8 +68,8 @@ export class Deliveries {
   readonly #answers: (Msg | Error)[] = [];
   #onAnswer: (() => void) | undefined;
 
-  constructor(config: Config, broker: Broker) {
-    this.#subject = `$JS.API.CONSUMER.MSG.NEXT.${config.stream}.${config.name}`;
+  constructor(config: Config, durable: string, broker: Broker) {
+    this.#subject = `$JS.API.CONSUMER.MSG.NEXT.${config.stream}.${durable}`;
     this.#broker = broker;
     this.#subscription = broker.client.subscribe(createInbox(config.natsOptions?.inboxPrefix), {
       callback: (err, msg) => {

@@ -13,7 +13,7 @@ const UUID = /^(?=.{36}$)[0-9a-f]*(-[0-9a-f]*){4}$/i;
 const SERIAL = /^[0-9]+$/;
 
 /**
- * Returns the bytes that identify an event's source, content and commit, or nothing if it gets no fingerprint.
+ * Packs an event's source, aggregate, payload and commit time into 24 bytes, or returns nothing if it needs none.
  *
  * An id that is a UUID needs none, and only a relay tells the source of a message.
  */
@@ -28,7 +28,7 @@ export function fingerprintOf(event: Event): Buffer | undefined {
 }
 
 /**
- * Returns the id under which to record an event if its own id belongs to a different event, and otherwise nothing.
+ * Compares two fingerprints of one id, and returns a longer id if they show two events, or nothing for a duplicate.
  *
  * own is the event's fingerprint, and stored is the one that is recorded with its id.
  */

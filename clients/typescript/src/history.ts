@@ -10,15 +10,16 @@ import type { ConsumerInfo } from "@nats-io/jetstream";
 import pg from "pg";
 import type { Config } from "./config.js";
 import type { Database } from "./database.js";
+import type { Durable } from "./partitions.js";
 import { uncovered } from "./subjects.js";
 
 const MAY_RECORD = `SELECT 1 FROM pg_attribute, unnest('{SELECT,INSERT,UPDATE}'::text[]) privilege
   WHERE attrelid = to_regclass('inbox_consumers') AND attname = 'history'
   HAVING bool_and(has_table_privilege(attrelid, privilege))`;
 const LOAD = "SELECT (SELECT history::text FROM inbox_consumers WHERE stream = $1 AND durable = $2) AS text";
-const SAVE = `INSERT INTO inbox_consumers AS c (stream, durable, consumer, history) VALUES ($1, $2, $2, $3::jsonb)
+const SAVE = `INSERT INTO inbox_consumers AS c (stream, durable, consumer, history) VALUES ($1, $2, $3, $4::jsonb)
   ON CONFLICT (stream, durable) DO UPDATE SET consumer = excluded.consumer, history = excluded.history
-  WHERE c.history IS NOT DISTINCT FROM $4::jsonb`;
+  WHERE c.history IS NOT DISTINCT FROM $5::jsonb`;
 /** The classes of SQLSTATE of a constraint, a policy and a trigger. */
 const REFUSALS = /^(23|42|P0)/;
 
@@ -34,11 +35,11 @@ type Lacking = Record<string, { since: string; confirmed: string }>;
 type Entry = { subjects: string[] | null; first?: Position; last?: Position; after_gap?: boolean; lacking?: Lacking };
 export type Stored = { created?: string; filters?: Entry[] };
 
-/** Records in inbox_consumers which subjects the JetStream consumer's filter has had over time. One task owns it. */
+/** Records in inbox_consumers which subjects each JetStream consumer's filter has had. The loops share it. */
 export class History {
   readonly #config: Config;
-  /** The filter at this replica's previous check. */
-  #formerFilter: string[] | undefined;
+  /** The filter of each consumer at this replica's previous check. */
+  readonly #formerFilters = new Map<string, string[]>();
   #warned = false;
 
   constructor(config: Config) {
@@ -50,7 +51,7 @@ export class History {
    *
    * It writes nothing if nothing has changed, or if the role may not.
    */
-  async record(db: Database, info: ConsumerInfo): Promise<void> {
+  async record(db: Database, durable: Durable, info: ConsumerInfo): Promise<void> {
     const mayRecord = (await db.query(MAY_RECORD)).rows.length > 0;
     if (!mayRecord) {
       this.#warn("the role needs SELECT, INSERT and UPDATE on inbox_consumers, with its column history");
@@ -58,8 +59,8 @@ export class History {
     }
     try {
       for (let tries = 0; tries < MOST_TRIES; tries++) {
-        if (await this.#save(db, info)) {
-          this.#formerFilter = filterOf(info);
+        if (await this.#save(db, durable, info)) {
+          this.#formerFilters.set(durable.name, filterOf(info));
           return;
         }
       }
@@ -70,13 +71,13 @@ export class History {
   }
 
   /** Loads, updates and saves the history, and returns false if another replica has changed the row meanwhile. */
-  async #save(db: Database, info: ConsumerInfo): Promise<boolean> {
-    const { stream, name, handlers } = this.#config;
-    const [{ text }] = (await db.query(LOAD, stream, name)).rows;
+  async #save(db: Database, durable: Durable, info: ConsumerInfo): Promise<boolean> {
+    const { stream, name } = this.#config;
+    const [{ text }] = (await db.query(LOAD, stream, durable.name)).rows;
     const stored: Stored = JSON.parse(text ?? "null") ?? {};
-    const history = JSON.stringify(updated(stored, info, Object.keys(handlers), this.#formerFilter));
+    const history = JSON.stringify(updated(stored, info, durable.subjects, this.#formerFilters.get(durable.name)));
     if (history === JSON.stringify(stored)) return true;
-    const saved = await db.query(SAVE, stream, name, history, text);
+    const saved = await db.query(SAVE, stream, durable.name, name, history, text);
     return saved.rowCount === 1;
   }
 
@@ -146,7 +147,7 @@ function hasSameCreation(info: ConsumerInfo, stored: Stored): boolean {
 }
 
 /**
- * Returns the service's subjects that the filter skips, each with the times of its first and latest report.
+ * Computes an entry's new list of the subjects that the filter skips, by adding, confirming and expiring them.
  *
  * During a rollout, an old replica keeps the subjects that a new one has reported, although it lacks their handlers.
  */

@@ -13,6 +13,7 @@ import { committedAt, type Event, headerOf, labelOf, microsOf } from "./event.js
 import { qualifiedId } from "./fingerprint.js";
 import { outwaitLocks, withShortWaits } from "./locks.js";
 import { messageOf } from "./message.js";
+import { patternOf } from "./partitions.js";
 import type { Exclusion } from "./start.js";
 import { covers } from "./subjects.js";
 
@@ -115,7 +116,7 @@ export class Inbox {
   /** Calls the handler of the event's subject, and logs a warning if it is slow. */
   async #apply(client: pg.Client, event: Event): Promise<void> {
     const { handlers, log } = this.#config;
-    const subject = Object.keys(handlers).find((pattern) => covers(pattern, event.subject));
+    const subject = Object.keys(handlers).find((key) => covers(patternOf(key), event.subject));
     if (!subject) throw permanent(NO_HANDLER);
     const warning = setTimeout(() => log.warn(`a handler is slow: ${labelOf(event)}`), SLOW);
     try {

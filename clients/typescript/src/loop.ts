@@ -1,4 +1,6 @@
-// The way of an event, from JetStream or from its queue to its ack. A replica runs `concurrency` of these loops.
+// The way of an event, from JetStream or from its queue to its ack.
+//
+// A replica runs one of these loops for each partition, or else `concurrency` of them.
 
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -29,7 +31,7 @@ const YIELD_ROW_EVERY = 10_000;
 export interface Replica {
   config: Config;
   broker: Broker;
-  consumer: Consumer;
+  consumers: Consumer[];
   checks: Checks;
   outages: Outages;
   backlog: Backlog;
@@ -39,6 +41,7 @@ export interface Replica {
 export class Loop {
   readonly #replica: Replica;
   readonly #checks: Checks;
+  readonly #consumer: Consumer;
   readonly #db: Database;
   readonly #inbox: Inbox;
   readonly #queues: Queues;
@@ -47,15 +50,16 @@ export class Loop {
   #inWork: Event | undefined;
   #nextYield = 0;
 
-  constructor(replica: Replica, db: Database, { prunes }: { prunes: boolean }) {
+  constructor(replica: Replica, consumer: Consumer, db: Database, { prunes }: { prunes: boolean }) {
     const { config, checks } = replica;
     const age = config.pruneOlderThan;
     this.#replica = replica;
     this.#checks = checks;
+    this.#consumer = consumer;
     this.#db = db;
     this.#inbox = new Inbox(config, db, checks.access);
     this.#queues = new Queues(config, db, checks.access, replica.backlog);
-    this.#pruner = age && prunes ? new Pruner(config, age, db, replica.consumer) : undefined;
+    this.#pruner = age && prunes ? new Pruner(config, age, db, replica.consumers) : undefined;
   }
 
   /** Sends the statements that each event needs, and leaves nothing behind. It throws if PostgreSQL refuses one. */
@@ -84,10 +88,10 @@ export class Loop {
    * Both servers answer before the first fetch, so nobody counts up deliveries during an outage.
    */
   async #consume(stop: AbortSignal): Promise<void> {
-    await this.#checks.runWithRetries(this.#db, this.#inbox);
+    await this.#checks.run(this.#db, this.#inbox, this.#consumer, { evenIfRecent: true });
     this.#replica.outages.resume(this.#db);
     this.#queues.searchNext();
-    const deliveries = new Deliveries(this.#replica.config, this.#replica.broker);
+    const deliveries = new Deliveries(this.#replica.config, this.#consumer.durable.name, this.#replica.broker);
     try {
       while (!stop.aborted) {
         await this.#step(deliveries);
@@ -102,7 +106,7 @@ export class Loop {
   async #step(deliveries: Deliveries): Promise<void> {
     // A broken connection must show before this loop has the one message in flight.
     if (this.#db.isIdle()) await this.#db.query("SELECT");
-    if (this.#checks.areDue()) return this.#checks.runWithRetries(this.#db, this.#inbox);
+    if (this.#checks.areDue(this.#consumer)) return this.#checks.run(this.#db, this.#inbox, this.#consumer);
     if (this.#pruner?.isDue()) return this.#pruner.step();
     const row = await this.#queues.take();
     if (row) return this.#handleRow(row);
@@ -144,7 +148,7 @@ export class Loop {
       const isSettled = await delivery.keepDuring(this.#inbox.settle(event, attempt, this.#queues.turnOf(event)));
       if (isSettled) return delivery.ack();
       delivery.nak(PAUSE);
-      if (this.#replica.consumer.keepsOrder) await sleep(YIELD); // otherwise the pause would delay the other events
+      if (this.#consumer.keepsOrder) await sleep(YIELD); // otherwise the pause would delay the other events
     } catch (err) {
       if (!(err instanceof OutOfTurnError)) throw err;
       await this.#hold(delivery);
@@ -157,7 +161,7 @@ export class Loop {
     delivery.ack();
     // Taking a row right away means that a stop does not leave the new one behind.
     // While the checks run, no row is taken, because it must not overtake their retries.
-    const row = this.#checks.areRunning() ? undefined : await this.#queues.take();
+    const row = this.#checks.mayBeRetrying() ? undefined : await this.#queues.take();
     if (row) await this.#handleRow(row);
   }
 

@@ -28,15 +28,15 @@ export class Pruner {
   readonly #config: Config;
   readonly #age: number;
   readonly #db: Database;
-  readonly #consumer: Consumer;
+  readonly #consumers: Consumer[];
   #steps: AsyncGenerator<number> | undefined;
   #due = 0;
 
-  constructor(config: Config, age: number, db: Database, consumer: Consumer) {
+  constructor(config: Config, age: number, db: Database, consumers: Consumer[]) {
     this.#config = config;
     this.#age = age;
     this.#db = db;
-    this.#consumer = consumer;
+    this.#consumers = consumers;
   }
 
   isDue(): boolean {
@@ -62,7 +62,7 @@ export class Pruner {
   async *#prune(age: number): AsyncGenerator<number> {
     const { name, log } = this.#config;
     const [{ cutOff }] = (await this.#db.query(CUT_OFF, age / 1000)).rows;
-    const stream = await this.#consumer.streamInfo();
+    const stream = await this.#consumers[0].streamInfo();
     const maxAge = millis(stream.config.max_age);
     if (!maxAge || age < maxAge + MARGIN) {
       log.warn(
@@ -71,7 +71,9 @@ export class Pruner {
       return;
     }
     // The backlog can have a repair's copy of an old event, whose id is renewed only when the copy is handled.
-    while (!(await this.#hasAcked(stream.state.last_seq))) yield 1000;
+    for (const consumer of this.#consumers) {
+      while (!(await this.#hasAcked(consumer, stream.state.last_seq))) yield 1000;
+    }
     await this.#db.query(RAISE_HORIZON, name, cutOff);
     const [{ blocks }] = (await this.#db.query(SIZE)).rows;
     let deleted = 0;
@@ -83,8 +85,8 @@ export class Pruner {
     log.info(`pruned ${deleted} ids`);
   }
 
-  async #hasAcked(sequence: number): Promise<boolean> {
-    const info = await this.#consumer.info();
+  async #hasAcked(consumer: Consumer, sequence: number): Promise<boolean> {
+    const info = await consumer.info();
     const isIdle = info.num_pending === 0 && info.num_ack_pending === 0; // a filter can keep the ack floor behind
     return isIdle || info.ack_floor.stream_seq >= sequence;
   }

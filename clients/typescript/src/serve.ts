@@ -9,6 +9,7 @@ import { describe } from "./errors.js";
 import { Login } from "./login.js";
 import { Loop, type Replica } from "./loop.js";
 import { Outages } from "./outages.js";
+import { durablesOf } from "./partitions.js";
 import { Backlog } from "./queues.js";
 import { runAll, runUntil } from "./tasks.js";
 
@@ -36,11 +37,14 @@ async function run(config: Config): Promise<void> {
   const login = new Login(config.databaseUrl);
   const broker = await Broker.connect(config);
   if (!broker) return;
-  const consumer = new Consumer(config, broker);
-  const databases = Array.from({ length: config.concurrency }, () => new Database(login, config.timeout));
+  const durables = durablesOf(config.name, Object.keys(config.handlers));
+  const consumers = durables.map((durable) => new Consumer(config, broker, durable));
+  const consumerOfEachLoop = consumers.flatMap((consumer) => Array<Consumer>(config.concurrency).fill(consumer));
+  const databases = consumerOfEachLoop.map(() => new Database(login, config.timeout));
   const outages = new Outages(config, broker, databases);
-  const replica = { config, broker, consumer, checks: new Checks(config, consumer), outages, backlog: new Backlog() };
-  const loops = databases.map((db) => new Loop(replica, db, { prunes: db === databases[0] }));
+  const checks = new Checks(config, consumers);
+  const replica = { config, broker, consumers, checks, outages, backlog: new Backlog() };
+  const loops = consumerOfEachLoop.map((consumer, i) => new Loop(replica, consumer, databases[i], { prunes: i === 0 }));
   try {
     await runUntil(config.signal, getReady(replica, databases[0], loops[0]));
     await runAll(config.signal, loops);

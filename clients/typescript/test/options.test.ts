@@ -84,7 +84,8 @@ describe("a wrong option is refused by name", () => {
 describe("wrong handlers are refused with the reason", () => {
   const cases: [name: string, handlers: object, message: RegExp][] = [
     ["a malformed subject", { "order..placed": ship }, /"order\.\.placed" is no NATS subject/],
-    ["a partition to fill in", { "order.{partition}": ship }, /write \* in its place/],
+    ["a partition to fill in", { "order.{partition}": ship }, /as a whole token/],
+    ["overlapping partitions", { "{partition:2}.a": ship, "{partition:2}.*": ship }, /overlap/],
     ["no function", { order: null }, /must be an async function/],
     ["a generator", { async *order() {} }, /must be an async function/],
     ["overlapping subjects", { "order.*": ship, user: ship, "*.placed": ship }, /"order\.\*" and "\*\.placed" overlap/],

@@ -1,7 +1,10 @@
-"""What a replica does before its first fetch, after an outage, and every five seconds."""
+"""What a replica does before its first fetch, after an outage, and every five seconds.
 
-import asyncio
-import time
+The check of the service concerns all loops. That of a JetStream consumer concerns only the loops that read it, so more
+partitions do not pause a loop for longer.
+"""
+
+from functools import partial
 
 from ._access import Access
 from ._config import Config
@@ -10,12 +13,10 @@ from ._database import Database
 from ._errors import SetupError
 from ._history import History
 from ._inbox import Inbox
+from ._periodic import Periodic
 from ._retries import Retries
 from ._start import Start
 from ._tables import prepare_tables
-from ._tasks import spawn
-
-_EVERY_SECONDS = 5
 
 # This row tells `relay verify` that a service without acks has pruned no ids.
 _REGISTER = """INSERT INTO inbox_horizons (consumer) SELECT %s
@@ -23,63 +24,79 @@ _REGISTER = """INSERT INTO inbox_horizons (consumer) SELECT %s
 
 
 class Checks:
-    """Checks the role's privileges, the service's start and its JetStream consumer, and runs requested retries.
+    """Checks the role's privileges, the service's start and its JetStream consumers, and runs requested retries.
 
     The loops share it, and read its findings in `access` and `start`.
     """
 
-    def __init__(self, config: Config, consumer: Consumer) -> None:
+    def __init__(self, config: Config, consumers: list[Consumer]) -> None:
         self.access = Access()
-        self.start = Start(config, consumer)
+        self.start = Start(config, consumers[0])
         self._config = config
-        self._consumer = consumer
         self._history = History(config)
         self._retries = Retries(config)
+        self._of_service = Periodic()
+        self._of_consumer = {consumer: Periodic() for consumer in consumers}
+        self._acked: set[Consumer] = set()  # the consumers that had acks at their latest check
         self._has_tables = False
-        self._running: asyncio.Task[object] | None = None
-        self._due = 0.0
 
     async def prepare(self, db: Database) -> None:
         """Create what is missing on both servers, or raise SetupError. It calls no handler."""
         if not self._has_tables:  # only once: a table that is dropped later must not come back empty
-            await prepare_tables(db, self._config.name, await self._consumer.has_acks())
+            self._acked = {consumer for consumer in self._of_consumer if await consumer.has_acks()}
+            await prepare_tables(db, self._config.name, has_acks=bool(self._acked))
             self._has_tables = True
-        await self._inspect(db)
+        await self._read_settings(db)
+        for consumer in self._of_consumer:
+            await self._check_consumer(db, consumer)
         if self._config.concurrency > 1 and not self.access.queues:
             raise SetupError(
                 "concurrency needs SELECT, INSERT, UPDATE and DELETE on the table inbox_held, "
                 "which `relay outbox ddl --inbox` creates, in a database with the encoding UTF8"
             )
 
-    def are_due(self) -> bool:
-        return time.monotonic() >= self._due
+    def are_due(self, consumer: Consumer) -> bool:
+        """Tell whether a loop that reads this consumer must call `run` before it goes on."""
+        return self._of_consumer[consumer].is_due() or self._of_service.is_due()
 
-    def are_running(self) -> bool:
-        return self._running is not None and not self._running.done()
+    def may_be_retrying(self) -> bool:
+        return self._of_service.is_running()
 
-    async def run_with_retries(self, db: Database, inbox: Inbox) -> None:
-        """Run the checks and then the requested retries of dead letters, or wait for the loop that is running them.
+    async def run(self, db: Database, inbox: Inbox, consumer: Consumer, *, even_if_recent: bool = False) -> None:
+        """Run the checks that are due for a loop, and the requested retries, or wait for the loop that is running them.
 
-        The other loops wait so that no new event overtakes a retry. They also share the running loop's error. If each
-        tried in turn, each would wait out its own silent connection.
+        All loops wait for the retries, so that no new event overtakes those.
         """
-        await db.connect()  # a loop that gets no connection must not fail the others
-        if self._running is None or self._running.done():
-            self._due = 0
-            self._running = spawn(self._run(db, inbox))
-        await self._running
+        of_consumer = self._of_consumer[consumer]
+        if even_if_recent or of_consumer.is_due():
+            await of_consumer.run(db, partial(self._check_consumer, db, consumer))
+        if even_if_recent or self._of_service.is_due():
+            await self._of_service.run(db, partial(self._check_service, db, inbox))
 
-    async def _run(self, db: Database, inbox: Inbox) -> None:
-        await self._inspect(db)
+    async def _check_service(self, db: Database, inbox: Inbox) -> None:
+        await self._read_settings(db)
         await self._retries.serve(inbox)
-        self._due = time.monotonic() + _EVERY_SECONDS
 
-    async def _inspect(self, db: Database) -> None:
-        """Read the role's privileges and the service's start, ensure the JetStream consumer, and record its filter."""
+    async def _check_consumer(self, db: Database, consumer: Consumer) -> None:
+        """Create a JetStream consumer if it is missing, check its settings, and record its filter in inbox_consumers.
+
+        A fetch from a deleted consumer can look as if there were no message.
+        """
+        info = await consumer.ensure(partial(self._start_of_new_consumer, db))
+        if info["ack_floor"]["consumer_seq"]:
+            self._acked.add(consumer)
+        else:
+            self._acked.discard(consumer)
+        if not self._acked:
+            await db.execute(_REGISTER, self._config.name, self._config.name)
+        await self._history.record(db, consumer.durable, info)
+
+    async def _start_of_new_consumer(self, db: Database) -> str | None:
+        """Return where a new JetStream consumer begins, by the tables as they are now."""
+        await self._read_settings(db)
+        return self.start.of_new_consumer()
+
+    async def _read_settings(self, db: Database) -> None:
+        """Read the role's privileges and the service's start."""
         await self.access.read(db)
         await self.start.read(db, self.access)
-        # A fetch from a deleted consumer can look as if there were no message.
-        info = await self._consumer.ensure(self.start.of_new_consumer())
-        if info["ack_floor"]["consumer_seq"] == 0:
-            await db.execute(_REGISTER, self._config.name, self._config.name)
-        await self._history.record(db, info)

@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from ._message import Handler
+from ._partitions import Durable, durables_of, pattern_of
 from ._subjects import is_pattern, overlap
 
 _LONGEST_TIMEOUT = 86_400
@@ -41,6 +42,8 @@ class Config:
             raise ValueError(f"timeout is {self.timeout!r}: want a positive number of seconds, up to a day")
         if not (type(self.concurrency) is int and 1 <= self.concurrency <= _MOST_LOOPS):
             raise ValueError(f"concurrency is {self.concurrency!r}: want an integer from 1 to {_MOST_LOOPS}")
+        if self.durables()[0].partitions and self.concurrency > 1:
+            raise ValueError("concurrency: leave it out, because each partition already has a loop of its own")
         start = self.start_time
         if start is not None and not (isinstance(start, datetime) and start.tzinfo):
             raise ValueError(f"start_time is {start!r}: want a datetime with a time zone")
@@ -51,6 +54,10 @@ class Config:
             raise TypeError(f"on_ready is {self.on_ready!r}: want a function without arguments")
         if not isinstance(self.stop, asyncio.Event):
             raise TypeError(f"stop is {self.stop!r}: want an asyncio.Event")
+
+    def durables(self) -> list[Durable]:
+        """Return the JetStream consumers that the service reads."""
+        return durables_of(self.name, self.handlers)
 
 
 def _check_name(argument: str, name: object) -> None:
@@ -64,14 +71,12 @@ def _check_handlers(handlers: object) -> None:
     for subject, handler in handlers.items():
         if not (isinstance(subject, str) and is_pattern(subject)):
             raise ValueError(f"handlers: {subject!r} is no NATS subject")
-        if "{partition" in subject:
-            raise ValueError(f"handlers: only Go fills in the partition of {subject!r}: write * in its place")
         if not _is_handler(handler):
             raise ValueError(
                 f"handlers: that of {subject!r} must be an async def of (tx, message), or a functools.partial"
             )
     for one, other in itertools.combinations(handlers, 2):
-        if overlap(one, other):
+        if overlap(pattern_of(one), pattern_of(other)):
             raise ValueError(f"handlers: {one!r} and {other!r} overlap, but an event can have only one handler")
 
 

@@ -7,6 +7,7 @@ created, and hide its priority groups.
 import logging
 import shlex
 import time
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from nats.js.errors import APIError
@@ -14,6 +15,7 @@ from nats.js.errors import APIError
 from ._broker import SECOND, Broker
 from ._config import Config
 from ._errors import SetupError
+from ._partitions import Durable
 from ._subjects import overlap, uncovered
 
 log = logging.getLogger("relay_inbox")
@@ -21,41 +23,47 @@ log = logging.getLogger("relay_inbox")
 _NO_CONSUMER = 10014
 _NO_STREAM = 10059
 _PENDING_FILTER = "relay.filter_pending"  # in the metadata, as in Go
+_PARTITIONS = "relay.partitions"  # likewise
 _WARN_EVERY_SECONDS = 300
 _MANUAL = "https://github.com/relay/relay/blob/main/docs/"
 
 
 class Consumer:
-    """Creates, checks and reads the service's JetStream consumer. The loops share it."""
+    """Creates, checks and reads one of the service's JetStream consumers. The loops share it."""
 
-    def __init__(self, config: Config, broker: Broker) -> None:
+    def __init__(self, config: Config, broker: Broker, durable: Durable) -> None:
+        self.durable = durable
         self.keeps_order = True  # it has only one message in flight
         self._config = config
         self._broker = broker
-        self._path = f"{config.stream}.{config.name}"
+        self._path = f"{config.stream}.{durable.name}"
+        self._must_tell_partitions = durable.partitions > 0
         self._warned: list[str] = []
         self._next_warning = 0.0
 
-    async def ensure(self, start: str | None) -> Any:
+    async def ensure(self, start: Callable[[], Awaitable[str | None]]) -> Any:
         """Create the JetStream consumer if it is missing, check its settings, and return its info.
 
-        A consumer that exists keeps its settings.
+        start returns where a new consumer begins. One that exists keeps its settings, but for the number of partitions.
         """
         try:
             info = await self.info()
         except APIError as err:
             if err.err_code != _NO_CONSUMER:
                 raise
-            info = await self._create(start)
+            info = await self._create(await start())
         if _pending_filter_of(info["config"]):
             info = await self._complete_filter(info["config"])
         if fault := _fault_of(info["config"], self._config):
             raise SetupError(
-                f"the JetStream consumer {self._config.name!r} {fault}; "
+                f"the JetStream consumer {self.durable.name!r} {fault}; "
                 f"see {_MANUAL}reference/clients.md#the-jetstream-consumer"
             )
+        if self._must_tell_partitions:  # only once, so that replicas with two numbers do not keep overwriting it
+            info = await self._tell_partitions(info)
+            self._must_tell_partitions = False
         self.keeps_order = info["config"].get("max_ack_pending") == 1
-        self._warn(_warnings_of(info["config"], self._config))
+        self._warn(_warnings_of(info["config"], self._config.stream, self.durable))
         return info
 
     async def info(self) -> Any:
@@ -75,15 +83,28 @@ class Consumer:
 
     async def _create(self, start: str | None) -> Any:
         stream = await self.stream_info()
-        _check_subjects(stream["config"], self._config)
-        info = await self._put("create", _settings_for(self._config, start))
-        log.info("created the JetStream consumer %r", self._config.name)
+        _check_subjects(stream["config"], self.durable)
+        info = await self._put("create", _settings_for(self.durable, start))
+        log.info("created the JetStream consumer %r", self.durable.name)
         return info
 
     async def _complete_filter(self, settings: Any) -> Any:
         """Give the consumer the filter that its creation has left in its metadata, and return its new info."""
         metadata = {key: value for key, value in settings["metadata"].items() if key != _PENDING_FILTER}
-        await self._put("update", settings | {"filter_subjects": _pending_filter_of(settings), "metadata": metadata})
+        return await self._update(settings | {"filter_subjects": _pending_filter_of(settings), "metadata": metadata})
+
+    async def _tell_partitions(self, info: Any) -> Any:
+        """Write the service's number of partitions into the consumer's metadata if it differs, and return the info.
+
+        `relay status` compares that number with the subject's.
+        """
+        settings = info["config"]
+        metadata = settings.get("metadata", {}) | _metadata_of(self.durable)
+        return info if metadata == settings.get("metadata") else await self._update(settings | {"metadata": metadata})
+
+    async def _update(self, settings: object) -> Any:
+        """Change the consumer's settings, and return its new info."""
+        await self._put("update", settings)
         return await self.info()  # a server that has restarted answers an update with the former settings
 
     async def _put(self, action: str, settings: object) -> Any:
@@ -97,20 +118,25 @@ class Consumer:
         self._warned = warnings
         self._next_warning = time.monotonic() + _WARN_EVERY_SECONDS
         for warning in warnings:
-            log.warning("the JetStream consumer %r %s", self._config.name, warning)
+            log.warning("the JetStream consumer %r %s", self.durable.name, warning)
 
 
-def _settings_for(config: Config, start: str | None) -> dict[str, object]:
+def _metadata_of(durable: Durable) -> dict[str, str]:
+    return {_PARTITIONS: str(durable.partitions)} if durable.partitions else {}
+
+
+def _settings_for(durable: Durable, start: str | None) -> dict[str, object]:
     settings: dict[str, object] = {
-        "name": config.name,
-        "durable_name": config.name,
+        "name": durable.name,
+        "durable_name": durable.name,
         "deliver_policy": "all",
         "ack_policy": "explicit",
         "ack_wait": 10 * SECOND,
         "max_ack_pending": 1,
         "max_deliver": -1,
+        "metadata": _metadata_of(durable),
     }
-    subjects = sorted(config.handlers)
+    subjects = durable.subjects
     if start:
         settings |= {"deliver_policy": "by_start_time", "opt_start_time": start}
     if len(subjects) == 1:
@@ -118,7 +144,7 @@ def _settings_for(config: Config, start: str | None) -> dict[str, object]:
     if start:
         # With a start and several subjects, NATS can begin too late. So the filter follows in a second step, which any
         # replica can take.
-        return settings | {"metadata": {_PENDING_FILTER: " ".join(subjects)}}
+        return settings | {"metadata": _metadata_of(durable) | {_PENDING_FILTER: " ".join(subjects)}}
     return settings | {"filter_subjects": subjects}
 
 
@@ -129,17 +155,17 @@ def _pending_filter_of(settings: Any) -> list[str]:
     return str(settings.get("metadata", {}).get(_PENDING_FILTER, "")).split()
 
 
-def _check_subjects(stream: Any, config: Config) -> None:
+def _check_subjects(stream: Any, durable: Durable) -> None:
     """Raise SetupError if the stream cannot have a handler's subject.
 
     NATS accepts a filter that can match nothing, such as a topic without its prefix.
     """
     if any(map(stream.get, ("mirror", "sources", "subject_transform"))):  # its messages can have any subject
         return
-    for subject in config.handlers:
+    for subject in durable.subjects:
         if not any(overlap(subject, stored) for stored in stream["subjects"]):
             raise SetupError(
-                f"handlers: {subject!r} is not in the stream {config.stream}, which has {stream['subjects']}"
+                f"handlers: {subject!r} is not in the stream {stream['name']}, which has {stream['subjects']}"
             )
 
 
@@ -164,16 +190,22 @@ def _fault_of(settings: Any, config: Config) -> str | None:
     return None
 
 
-def _warnings_of(settings: Any, config: Config) -> list[str]:
+def _warnings_of(settings: Any, stream: str, durable: Durable) -> list[str]:
     warnings = []
     filters = settings.get("filter_subjects") or [settings.get("filter_subject") or ">"]
-    if lacking := uncovered(list(config.handlers), filters):
+    if lacking := uncovered(durable.subjects, filters):
         flags = [f"--filter={subject}" for subject in uncovered(filters, lacking) + lacking]
-        command = shlex.join(["nats", "consumer", "edit", config.stream, config.name, *flags])
+        command = shlex.join(["nats", "consumer", "edit", stream, durable.name, *flags])
         warnings.append(
             f"skips the events of {', '.join(lacking)}, which its filter lacks; "
             f"follow {_MANUAL}changing-subjects.md#python-and-typescript with this command: {command}"
         )
     if settings.get("max_ack_pending") != 1:
         warnings.append("keeps no order, because its max_ack_pending is not 1")
+    partitions = settings.get("metadata", {}).get(_PARTITIONS)
+    if durable.partitions and partitions != str(durable.partitions):
+        warnings.append(
+            f"is not marked for this replica's {durable.partitions} partitions: "
+            "give each replica the number of relay's subject, and then restart one"
+        )
     return warnings

@@ -8,6 +8,7 @@ from ._config import Config
 from ._database import Database
 from ._event import COLUMNS, SELECTED, Event, storable
 from ._locks import short_waits
+from ._partitions import pattern_of
 from ._subjects import as_regex
 
 _STORE = f"""INSERT INTO inbox_dead (consumer, {COLUMNS}, reason, attempts)
@@ -43,7 +44,7 @@ class DeadLetters:
     def __init__(self, config: Config, db: Database, access: Access) -> None:
         self._name = config.name
         self._stream = config.stream
-        self._handled = "|".join(map(as_regex, config.handlers))
+        self._handled = "|".join(as_regex(pattern_of(subject)) for subject in config.handlers)
         self._db = db
         self._access = access
 

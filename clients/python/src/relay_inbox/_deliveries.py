@@ -67,8 +67,8 @@ class Delivery:
 class Deliveries:
     """Fetches one message at a time from the JetStream consumer. One loop owns it, until the next outage."""
 
-    def __init__(self, config: Config, broker: Broker, answers: Subscription) -> None:
-        self._subject = f"$JS.API.CONSUMER.MSG.NEXT.{config.stream}.{config.name}"
+    def __init__(self, config: Config, durable: str, broker: Broker, answers: Subscription) -> None:
+        self._subject = f"$JS.API.CONSUMER.MSG.NEXT.{config.stream}.{durable}"
         self._client = broker.client
         self._answers = answers
 
@@ -94,10 +94,10 @@ class Deliveries:
 
 
 @asynccontextmanager
-async def subscribe(config: Config, broker: Broker) -> AsyncIterator[Deliveries]:
+async def subscribe(config: Config, durable: str, broker: Broker) -> AsyncIterator[Deliveries]:
     answers = await broker.client.subscribe(broker.client.new_inbox())
     try:
-        yield Deliveries(config, broker, answers)
+        yield Deliveries(config, durable, broker, answers)
     finally:
         with suppress(nats.errors.Error):  # the connection is closed
             await answers.unsubscribe()

@@ -14,7 +14,7 @@ _EPOCH = datetime.fromtimestamp(0, timezone.utc)
 
 
 def fingerprint_of(event: Event) -> bytes | None:
-    """Return the bytes that identify an event's source, content and commit, or None if it gets no fingerprint.
+    """Pack an event's source, aggregate, payload and commit time into 24 bytes, or return None if it needs none.
 
     An id that is a UUID needs none, and only a relay tells the source of a message.
     """
@@ -28,7 +28,7 @@ def fingerprint_of(event: Event) -> bytes | None:
 
 
 def substitute_of(event: Event, own: bytes, stored: bytes | None) -> str | None:
-    """Return the id under which to record an event if its own id belongs to a different event, and otherwise None.
+    """Compare two fingerprints of one id, and return a longer id if they show two events, or None for a duplicate.
 
     own is the event's fingerprint, and stored is the one that is recorded with its id.
     """

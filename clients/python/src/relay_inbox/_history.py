@@ -17,6 +17,7 @@ from ._adapters import as_bytes
 from ._config import Config
 from ._database import Database
 from ._event import parse_time
+from ._partitions import Durable
 from ._subjects import uncovered
 
 log = logging.getLogger("relay_inbox")
@@ -39,14 +40,14 @@ Json = dict[str, Any]
 
 
 class History:
-    """Records in inbox_consumers which subjects the JetStream consumer's filter has had over time. One task owns it."""
+    """Records in inbox_consumers which subjects each JetStream consumer's filter has had. The loops share it."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
-        self._former_filter: list[str] | None = None  # at this replica's previous check
+        self._former_filters: dict[str, list[str]] = {}  # of each consumer, at this replica's previous check
         self._warned = False
 
-    async def record(self, db: Database, info: Any) -> None:
+    async def record(self, db: Database, durable: Durable, info: Any) -> None:
         """Add the consumer's present filter and position to its history in inbox_consumers.
 
         It writes nothing if nothing has changed, or if the role may not.
@@ -57,25 +58,25 @@ class History:
             return
         try:
             for _ in range(_MOST_TRIES):
-                if await self._save(db, info):
-                    self._former_filter = _filter_of(info)
+                if await self._save(db, durable, info):
+                    self._former_filters[durable.name] = _filter_of(info)
                     return
         except psycopg.Error as err:
             if not (err.sqlstate or "").startswith(_REFUSALS):
                 raise
             self._warn(str(err.diag.message_primary))
 
-    async def _save(self, db: Database, info: Any) -> bool:
+    async def _save(self, db: Database, durable: Durable, info: Any) -> bool:
         """Load, update and save the history, and return False if another replica has changed the row meanwhile."""
         config = self._config
-        (data,) = await db.row(_LOAD, config.stream, config.name)
+        (data,) = await db.row(_LOAD, config.stream, durable.name)
         column = None if data is None else db.decode(data)
         stored = json.loads(column or "null") or {}
-        history = _updated(stored, info, list(config.handlers), self._former_filter)
+        history = _updated(stored, info, durable.subjects, self._former_filters.get(durable.name))
         if history == stored:
             return True
         text = json.dumps(history, ensure_ascii=False)  # in SQL_ASCII, jsonb refuses Unicode escapes
-        saved = await db.execute(_SAVE, config.stream, config.name, config.name, text, column)
+        saved = await db.execute(_SAVE, config.stream, durable.name, config.name, text, column)
         return saved.rowcount == 1
 
     def _warn(self, reason: str) -> None:
@@ -144,7 +145,7 @@ def _has_same_creation(info: Any, stored: Json) -> bool:
 
 
 def _lacking(lacked: Json, present: list[str], handled: list[str], now: str) -> Json:
-    """Return the service's subjects that the filter skips, each with the times of its first and latest report.
+    """Compute an entry's new list of the subjects that the filter skips, by adding, confirming and expiring them.
 
     During a rollout, an old replica keeps the subjects that a new one has reported, although it lacks their handlers.
     """

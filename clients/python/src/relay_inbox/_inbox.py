@@ -17,6 +17,7 @@ from ._errors import AttemptError, PermanentError
 from ._event import Event
 from ._fingerprint import qualified_id
 from ._locks import outwait_locks, short_waits
+from ._partitions import pattern_of
 from ._start import Exclusion
 from ._subjects import covers
 
@@ -113,7 +114,7 @@ class Inbox:
     async def _apply(self, tx: Connection, event: Event) -> None:
         """Call the handler of the event's subject, and log a warning if it is slow."""
         handlers = self._config.handlers
-        subject = next((subject for subject in handlers if covers(subject, event.subject)), None)
+        subject = next((subject for subject in handlers if covers(pattern_of(subject), event.subject)), None)
         if subject is None:
             raise AttemptError(_NO_HANDLER) from PermanentError()
         warning = asyncio.get_running_loop().call_later(

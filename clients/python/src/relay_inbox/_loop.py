@@ -1,4 +1,7 @@
-"""The way of an event, from JetStream or from its queue to its ack. A replica runs `concurrency` of these loops."""
+"""The way of an event, from JetStream or from its queue to its ack.
+
+A replica runs one of these loops for each partition, or else `concurrency` of them.
+"""
 
 import asyncio
 import secrets
@@ -33,7 +36,7 @@ class Replica:
 
     config: Config
     broker: Broker
-    consumer: Consumer
+    consumers: list[Consumer]
     checks: Checks
     outages: Outages
     backlog: Backlog
@@ -42,16 +45,17 @@ class Replica:
 class Loop:
     """Handles one event at a time, on its own connection to PostgreSQL. One task owns it."""
 
-    def __init__(self, replica: Replica, db: Database, prunes: bool) -> None:
+    def __init__(self, replica: Replica, consumer: Consumer, db: Database, prunes: bool) -> None:
         config = replica.config
         age = config.prune_older_than
         self._replica = replica
         self._stop = config.stop
         self._checks = replica.checks
+        self._consumer = consumer
         self._db = db
         self._inbox = Inbox(config, db, replica.checks.access)
         self._queues = Queues(config, db, replica.checks.access, replica.backlog)
-        self._pruner = Pruner(config.name, age, db, replica.consumer) if age and prunes else None
+        self._pruner = Pruner(config.name, age, db, replica.consumers) if age and prunes else None
         self._in_work: Event | None = None  # for the log of an outage
         self._next_yield = 0.0
 
@@ -74,10 +78,10 @@ class Loop:
 
         Both servers answer before the first fetch, so nobody counts up deliveries during an outage.
         """
-        await self._checks.run_with_retries(self._db, self._inbox)
+        await self._checks.run(self._db, self._inbox, self._consumer, even_if_recent=True)
         self._replica.outages.resume(self._db)
         self._queues.search_next()
-        async with subscribe(self._replica.config, self._replica.broker) as deliveries:
+        async with subscribe(self._replica.config, self._consumer.durable.name, self._replica.broker) as deliveries:
             while not self._stop.is_set():
                 await self._step(deliveries)
                 self._in_work = None
@@ -86,8 +90,8 @@ class Loop:
         """Do the most urgent piece of work: the checks, a step of the prune, a queued event, or a fetch."""
         if self._db.is_idle():  # a broken connection must show before this loop has the one message in flight
             await self._db.execute("SELECT")
-        if self._checks.are_due():
-            await self._checks.run_with_retries(self._db, self._inbox)
+        if self._checks.are_due(self._consumer):
+            await self._checks.run(self._db, self._inbox, self._consumer)
         elif self._pruner and self._pruner.is_due():
             await self._pruner.step()
         elif row := await self._queues.take():
@@ -122,7 +126,7 @@ class Loop:
             await delivery.ack()
             return
         await delivery.nak(_PAUSE_SECONDS)
-        if self._replica.consumer.keeps_order:  # otherwise the pause would delay the other events
+        if self._consumer.keeps_order:  # otherwise the pause would delay the other events
             await asyncio.sleep(_YIELD_SECONDS)
 
     async def _hold(self, delivery: Delivery) -> None:
@@ -131,7 +135,7 @@ class Loop:
         await delivery.ack()
         # Taking a row right away means that a stop does not leave the new one behind.
         # While the checks run, no row is taken, because it must not overtake their retries.
-        if not self._checks.are_running() and (row := await self._queues.take()):
+        if not self._checks.may_be_retrying() and (row := await self._queues.take()):
             await self._handle_row(row)
 
     async def _handle_row(self, row: Row) -> None:

@@ -33,11 +33,11 @@ _DELETE = """DELETE FROM processed_events p WHERE ctid >= %s::tid AND ctid < %s:
 class Pruner:
     """Deletes a service's old ids from processed_events once a day, in short steps. One loop owns it."""
 
-    def __init__(self, name: str, age: timedelta, db: Database, consumer: Consumer) -> None:
+    def __init__(self, name: str, age: timedelta, db: Database, consumers: list[Consumer]) -> None:
         self._name = name
         self._age = age
         self._db = db
-        self._consumer = consumer
+        self._consumers = consumers
         self._steps = self._prune()
         self._due = 0.0
 
@@ -61,7 +61,7 @@ class Pruner:
     async def _prune(self) -> AsyncGenerator[float]:
         """Delete the old ids in batches, and yield the seconds to wait after each step."""
         (cut_off,) = await self._db.row("SELECT extract(epoch FROM now())::float8 - %s", self._age.total_seconds())
-        stream = await self._consumer.stream_info()
+        stream = await self._consumers[0].stream_info()
         max_age = timedelta(seconds=stream["config"]["max_age"] / SECOND)
         if not max_age or self._age < max_age + _MARGIN:
             log.warning(
@@ -69,8 +69,9 @@ class Pruner:
             )
             return
         # The backlog can have a repair's copy of an old event, whose id is renewed only when the copy is handled.
-        while not await self._has_acked(stream["state"]["last_seq"]):
-            yield 1
+        for consumer in self._consumers:
+            while not await self._has_acked(consumer, stream["state"]["last_seq"]):
+                yield 1
         await self._db.execute(_RAISE_HORIZON, self._name, cut_off)
         (blocks,) = await self._db.row(_SIZE)
         deleted = 0
@@ -80,7 +81,7 @@ class Pruner:
             yield 0.1
         log.info("pruned %d ids", deleted)
 
-    async def _has_acked(self, sequence: int) -> bool:
-        info = await self._consumer.info()
+    async def _has_acked(self, consumer: Consumer, sequence: int) -> bool:
+        info = await consumer.info()
         is_idle = info["num_pending"] == info["num_ack_pending"] == 0  # a filter can keep the ack floor behind
         return bool(is_idle or info["ack_floor"]["stream_seq"] >= sequence)

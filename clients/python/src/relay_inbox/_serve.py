@@ -49,7 +49,8 @@ async def serve(
         database_url: The URL of the PostgreSQL database in which the handlers write, with one host or several. It can
             be a function, sync or async, which is called for each login.
         nats_url: The URL of a NATS server, or several URLs with commas between them.
-        handlers: The handler for each subject. Subjects can have wildcards, and must not overlap.
+        handlers: The handler for each subject. Subjects can have wildcards, and must not overlap. With the token
+            {partition:N} in each, the service handles relay's N partitions at once, each on its own connection.
         stream: The name of the JetStream stream that has the events.
         attempts: The number of attempts after which a failing event becomes a dead letter, or None for no limit.
         timeout: The seconds that a handler may take before it is cancelled and its attempt fails.
@@ -90,11 +91,12 @@ async def serve(
 
 
 async def _run(config: Config, login: Login, broker: Broker) -> None:
-    consumer = Consumer(config, broker)
-    databases = [Database(login, config.timeout) for _ in range(config.concurrency)]
+    consumers = [Consumer(config, broker, durable) for durable in config.durables()]
+    consumer_of = {Database(login, config.timeout): consumer for consumer in consumers * config.concurrency}
+    databases = list(consumer_of)  # one for each loop
     outages = Outages(config, broker, databases)
-    replica = Replica(config, broker, consumer, Checks(config, consumer), outages, Backlog())
-    loops = [Loop(replica, db, prunes=db is databases[0]) for db in databases]
+    replica = Replica(config, broker, consumers, Checks(config, consumers), outages, Backlog())
+    loops = [Loop(replica, consumer_of[db], db, prunes=db is databases[0]) for db in databases]
     try:
         await run_until(config.stop, _get_ready(replica, databases[0], loops[0]))
         await run_all(loop.run() for loop in loops)
