@@ -278,7 +278,7 @@ var balanceLines = []struct { //nolint:gochecknoglobals // constant
 	{balance.Unknown, "unknown", "no evidence either way"},
 	{balance.Unstorable, "unstorable", "no stream can store them as they are"},
 	{balance.IDReused, "id reused", "the stream has another event with the id"},
-	{balance.Doubled, "doubled", "their ids are in the stream twice; idempotent consumers skip a copy, but also a new event with a reused id"},
+	{balance.Doubled, "doubled", "their ids are in the stream twice; idempotent consumers skip a copy, and some also a new event with a reused id"},
 	{balance.OutOfOrder, "out of order", "in the stream behind a later event"},
 	{balance.Expired, "expired", "stored, then consumed or removed by the stream's limits"},
 	{balance.Presumed, "presumed", "delivered by the slot's position only"},

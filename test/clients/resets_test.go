@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -95,7 +96,7 @@ func idComesAgain(s *site) {
 }
 
 // advanceStatement finds the first step of the runbook's case for ids that have begun again.
-var advanceStatement = regexp.MustCompile(`SELECT setval\('outbox_id_seq'.*;`)
+var advanceStatement = regexp.MustCompile(`SELECT setval.*HIGHEST_ID.*;`)
 
 // A real relay delivers, and two replicas run. Only its aggregate tells an event from the others with its id.
 func threeResets(s *site) {
@@ -132,7 +133,7 @@ func threeResets(s *site) {
 	inboxURL := "--inbox-url=" + s.Database
 	harness.Says(s.T, "verify", s.MustDo("verify", "--json", inboxURL), `"dead": `+strconv.Itoa(3*each), `"handled": `+strconv.Itoa(2*each))
 
-	s.Exec(advanceStatement.FindString(reference.ManualPage(s.T, "runbook.md")))
+	s.Exec(strings.Replace(advanceStatement.FindString(reference.ManualPage(s.T, "runbook.md")), "HIGHEST_ID", strconv.Itoa(each), 1))
 	commit()
 	s.MustDo("inbox", "retry", inboxURL, "--consumer=shipping", "--all")
 	s.Await(`NOT EXISTS (SELECT FROM inbox_dead)`)
