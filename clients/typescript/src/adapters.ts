@@ -9,7 +9,11 @@ const INT4 = 23;
 /** The longest delay of a timer. With 0, pg would fall back to the application's default. */
 const NO_TIMEOUT = 2 ** 31 - 1;
 
-/** Parses booleans and 32-bit integers. The statements select everything else as text. */
+/**
+ * Picks the parser for a type's OID: boolean, 32-bit integer, or else text.
+ *
+ * The statements select all others as text.
+ */
 function parserOf(oid: number): (text: string) => unknown {
   if (oid === BOOL) return (text) => text === "t";
   return oid === INT4 ? Number : String;

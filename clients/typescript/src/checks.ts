@@ -44,7 +44,11 @@ export class Checks {
     this.#ofConsumer = new Map(consumers.map((consumer) => [consumer, new Periodic()]));
   }
 
-  /** Creates what is missing on both servers, or throws a SetupError. It calls no handler. */
+  /**
+   * Creates the missing tables and JetStream consumers, and throws a SetupError if one is unusable.
+   *
+   * It calls no handler.
+   */
   async prepare(db: Database): Promise<void> {
     // Only once: a table that is dropped later must not come back empty.
     if (!this.#hasTables) {
@@ -108,13 +112,13 @@ export class Checks {
     else this.#acked.delete(consumer);
   }
 
-  /** Returns where a new JetStream consumer begins, by the tables as they are now. */
+  /** Rereads the privileges and the recorded start, and returns the time at which a new consumer begins, if any. */
   async #startOfNewConsumer(db: Database): Promise<string | undefined> {
     await this.#readSettings(db);
     return this.start.ofNewConsumer();
   }
 
-  /** Reads the role's privileges and the service's start. */
+  /** Reloads the role's privileges and the service's start from PostgreSQL into this object. */
   async #readSettings(db: Database): Promise<void> {
     await this.access.read(db);
     await this.start.read(db, this.access);

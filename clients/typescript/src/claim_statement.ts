@@ -18,7 +18,7 @@ export interface Turn {
 }
 
 /**
- * Returns the SQL that claims an id in its turn, with its values quoted.
+ * Builds the SQL, with quoted values, that claims an id in its turn and then deletes its old dead letter.
  *
  * The result is 1 for a new id, NULL for a known one, and no row if it is not the event's turn.
  */
@@ -42,12 +42,12 @@ export function claimStatement(turn: Turn, name: string, id: string, fingerprint
 
 export const ANY_TIME: Turn = { text: "SELECT" };
 
-/** Returns the turn of an event in inbox_held, which has come once this transaction has the row's advisory lock. */
+/** Builds the SQL condition that lets a queued event be claimed only if it gets its row's advisory lock. */
 export function withRowLock(lock: bigint): Turn {
   return { text: `SELECT WHERE pg_try_advisory_xact_lock(${lock})` };
 }
 
-/** Returns the turn of an event straight from JetStream, which has come unless its aggregate has a queue. */
+/** Builds the SQL condition that lets a fetched event be claimed only if its aggregate has no queue in inbox_held. */
 export function withoutQueue(name: string, stream: string, queue: string): Turn {
   // This runs after BY_KEY and in the handler's transaction, so it resets both settings, with NULL. Its WITH only locks
   // processed_events first, as a migration of the inbox's tables does, with which it could otherwise deadlock.

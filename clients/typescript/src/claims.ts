@@ -36,7 +36,7 @@ export class Claims {
   }
 
   /**
-   * Opens a handler's transaction with the claim, or throws OutOfTurnError.
+   * Runs the work in a transaction that first claims the event's id, and commits it, or throws OutOfTurnError.
    *
    * The work gets the recorded id, or nothing for a duplicate.
    */
@@ -75,7 +75,7 @@ export class Claims {
   }
 
   /**
-   * Decides whether an event whose id is already recorded is a duplicate, or a new event with the same id.
+   * Decides whether an event with a known id is a duplicate, and claims a substitute id for it if it is not.
    *
    * It returns nothing for a duplicate, and otherwise the substitute id that it has claimed.
    */
@@ -92,7 +92,7 @@ export class Claims {
     return undefined;
   }
 
-  /** Claims an id, and tells whether it was new. */
+  /** Inserts an id into processed_events unless it is there, and tells whether it was new. */
   async #insert(id: string, fingerprint?: Buffer): Promise<boolean> {
     const row = await this.#db.row<Claimed>(claimStatement(ANY_TIME, this.#name, id, fingerprint));
     return Boolean(row?.inserted);

@@ -40,7 +40,7 @@ export class Connection {
     this.#end = handler;
   }
 
-  /** Says why the transaction of a handler that has returned must not commit. */
+  /** Says why the transaction of a handler that has returned must not commit, or returns nothing if it may. */
   faultOfTransaction(): string | undefined {
     if (this.isWaiting()) return "the handler has returned before its statements had run: await each of them";
     if (this.unsent) return `a statement has failed in pg: ${describe(this.unsent)}`;

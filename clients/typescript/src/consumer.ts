@@ -96,7 +96,7 @@ export class Consumer {
     return info;
   }
 
-  /** Gives the consumer the filter that its creation has left in its metadata, and returns its new info. */
+  /** Moves the pending subjects from the JetStream consumer's metadata to its filter, and returns its new info. */
   #completeFilter(settings: ConsumerConfig): Promise<ConsumerInfo> {
     const metadata = { ...settings.metadata };
     delete metadata[PENDING_FILTER];

@@ -136,7 +136,11 @@ export class Database {
     await execute(client, `SET LOCAL statement_timeout TO DEFAULT; ${text}`);
   }
 
-  /** Ends a failed transaction. Unlike a ROLLBACK, a hang-up waits for no statement that a handler has left running. */
+  /**
+   * Ends a failed transaction, with a ROLLBACK after an OutOfTurnError, and otherwise by closing the connection.
+   *
+   * Unlike a ROLLBACK, a hang-up waits for no statement that a handler has left running.
+   */
   async #abandon(client: pg.Client, err: unknown): Promise<void> {
     if (err instanceof OutOfTurnError) await send(client, "ROLLBACK");
     else this.close();

@@ -49,7 +49,7 @@ export class DeadLetters {
     await this.#db.query(STORE, this.#name, ...toRow(event), this.#spell(reason), attempts);
   }
 
-  /** Returns the request to retry the oldest dead letter that has one, if there is any. */
+  /** Looks up the oldest dead letter in inbox_dead whose retry is requested, and returns that request, if any. */
   findRequest(): Promise<Request | undefined> {
     return this.#db.row<Request>(FIND_REQUEST, this.#name, this.#stream, this.#handled);
   }
@@ -77,7 +77,7 @@ export class DeadLetters {
     await this.#db.bookkeeping(() => withShortWaits(this.#db, update));
   }
 
-  /** Returns a reason as the database can store it, which outside UTF8 is ASCII with escapes. */
+  /** Converts a failure's reason to text that the database can store, which outside UTF8 is ASCII with escapes. */
   #spell(reason: string): string {
     const text = storable(reason);
     if (this.#access.unicode) return text;

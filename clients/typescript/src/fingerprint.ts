@@ -47,7 +47,7 @@ export function substituteOf(event: Event, own: Buffer, stored: Buffer): string 
   return isReissued ? `${qualifiedId(event)} ${own.toString("hex", CONTENT, COMMITTED)}` : undefined;
 }
 
-/** Returns the id under which an event is recorded if another source has used its id first. */
+/** Builds the id "ID from SOURCE", under which an event is recorded if another source has used its id first. */
 export function qualifiedId(event: Event): string {
   return `${event.id} from ${sourceOf(event)}`;
 }

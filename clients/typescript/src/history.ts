@@ -88,7 +88,7 @@ export class History {
   }
 }
 
-/** Returns the history with its last entry extended, or with a new one if the filter or what it lacks has changed. */
+/** Computes a new history: the last entry extended, or one added if the filter or what it lacks has changed. */
 export function updated(stored: Stored, info: ConsumerInfo, handled: string[], formerFilter?: string[]): Stored {
   if (isOutdated(info, stored)) return stored;
   const history = historyOf(info, stored);
@@ -121,14 +121,14 @@ export function updated(stored: Stored, info: ConsumerInfo, handled: string[], f
   return { ...history, filters: [...filters, { ...entry, ...gap, lacking }].slice(-MOST_FILTERS) };
 }
 
-/** Tells whether another replica has recorded a newer consumer or filter since this one got the info. */
+/** Tells whether the given history has a newer consumer or filter than the info, as another replica can record. */
 function isOutdated(info: ConsumerInfo, stored: Stored): boolean {
   const latest = stored.filters?.at(-1);
   if (!latest?.last || Date.parse(latest.last.at) < Date.parse(positionOf(info).at)) return false;
   return !hasSameCreation(info, stored) || !areSame(subjectsOf(latest), filterOf(info));
 }
 
-/** Returns the stored history if it is about this consumer, and an empty one if the consumer was recreated. */
+/** Returns the given history if it is about this consumer, and an empty one if the consumer was recreated. */
 function historyOf(info: ConsumerInfo, stored: Stored): Stored {
   if (hasSameCreation(info, stored)) return stored;
   // A move of the stream gives a consumer a new time of creation, but keeps its position.

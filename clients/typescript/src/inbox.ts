@@ -49,7 +49,7 @@ export class Inbox {
   }
 
   /**
-   * Makes one attempt at an event, and tells whether its effect or its dead letter has committed.
+   * Attempts an event once, stores it as a dead letter if it fails for good, and tells whether either has committed.
    *
    * If neither has, the event is to be tried again.
    */
@@ -77,7 +77,7 @@ export class Inbox {
     });
   }
 
-  /** Makes one attempt at a request's dead letter, and returns the reason if that fails, which it also logs. */
+  /** Runs a dead letter's handler once and deletes the letter, or logs and returns the reason if that fails. */
   async retry(request: Request): Promise<string | undefined> {
     let label = labelOfRequest(request);
     try {
@@ -147,7 +147,7 @@ export class Inbox {
   }
 }
 
-/** Returns a failure that no handler has caused, and that therefore has no stack worth logging. */
+/** Builds a permanent AttemptError from a reason. No handler has caused it, so it has no stack worth logging. */
 function permanent(reason: string): AttemptError {
   const cause = new PermanentError();
   cause.stack = "";
@@ -158,7 +158,7 @@ function reasonOf(failure: AttemptError): string {
   return `reason=${JSON.stringify(failure.message)}`;
 }
 
-/** Returns the frames of the handler's error, each after a line break. */
+/** Returns the stack frames of the handler's error as one text, each after a line break. */
 function traceOf({ cause }: AttemptError): string {
   if (!(cause instanceof Error)) return "";
   return cause.stack?.match(/\n +at .*/g)?.join("") ?? "";

@@ -13,7 +13,11 @@ const RESTORE_WAITS = "SELECT set_config('lock_timeout', $1, true)";
 const WAITS_BEFORE_WARNING = 7; // about the time after which the other replica calls its handler slow
 const LOCK_NOT_AVAILABLE = "55P03";
 
-/** Throws OutOfTurnError if a statement of the work waits three seconds for a lock. It needs an open transaction. */
+/**
+ * Runs the work with a lock_timeout of three seconds, and throws OutOfTurnError if a statement exceeds it.
+ *
+ * It needs an open transaction.
+ */
 export async function withShortWaits<T>(db: Database, work: () => Promise<T>): Promise<T> {
   const [{ former }] = (await db.query(SHORTEN_WAITS)).rows;
   const result = await work().catch((err: unknown) => {

@@ -62,7 +62,7 @@ export class Loop {
     this.#pruner = age && prunes ? new Pruner(config, age, db, replica.consumers) : undefined;
   }
 
-  /** Sends the statements that each event needs, and leaves nothing behind. It throws if PostgreSQL refuses one. */
+  /** Tries a made-up event's claim and the search of the queues, keeps nothing, and throws if PostgreSQL refuses. */
   async rehearse(): Promise<void> {
     const id = `probe ${randomBytes(6).toString("hex")}`;
     const { stream } = this.#replica.config;
@@ -181,7 +181,7 @@ export class Loop {
   }
 
   /**
-   * Leaves a failed row to the other replicas until they have searched, at most once in ten seconds.
+   * Sleeps until the other replicas have had time to find a failed row, but at most once in ten seconds.
    *
    * After each quick failure, that would double the time until the event becomes a dead letter.
    */

@@ -17,7 +17,7 @@ export interface Message {
   /** The event's payload. */
   readonly data: Uint8Array;
   /**
-   * Parses the payload, or throws PermanentError if it is no JSON. It does not check the type.
+   * Parses the payload as JSON, or throws PermanentError if it is malformed. It does not check the type.
    * Like JSON.parse, it rounds an integer beyond 2^53.
    */
   json<T = unknown>(): T;

@@ -13,7 +13,7 @@ export interface Durable {
 }
 
 /**
- * Returns a service's JetStream consumers: one for each partition, or else one with the service's name.
+ * Computes the names and subjects of a service's consumers: one for each partition, or else one with its name.
  *
  * It throws a TypeError if the subjects misuse the token.
  */
@@ -34,7 +34,7 @@ export function durablesOf(name: string, subjects: string[]): Durable[] {
 }
 
 /**
- * Returns a handler's subject with * in place of the token.
+ * Returns a handler's subject with * in place of the token {partition:N}.
  *
  * A dead letter thus finds its handler even after the number of partitions has changed.
  */
@@ -42,7 +42,7 @@ export function patternOf(subject: string): string {
   return subject.replace(TOKEN, "*");
 }
 
-/** Returns the N of a subject's token, or throws a TypeError unless it has exactly one, and no other braces. */
+/** Parses N from a subject's {partition:N}, or throws a TypeError unless it has just one, and no other braces. */
 function partitionsOf(subject: string): number {
   const numbers = [...subject.matchAll(TOKEN)].map(([, digits]) => Number(digits));
   const hasOtherBraces = /[{}]/.test(patternOf(subject));

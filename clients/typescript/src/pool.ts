@@ -56,7 +56,11 @@ class BorrowedClient extends EventEmitter {
     done?.();
   }
 
-  /** Like pg's, it also takes a callback, in place of the values or after them. Knex and the pool's own query pass one. */
+  /**
+   * Runs an ORM's statement in tx, with savepoints for BEGIN, COMMIT and ROLLBACK, and returns its result.
+   *
+   * Like pg's, it also takes a callback, in place of the values or after them. Knex and the pool's own query pass one.
+   */
   query(statement: string | pg.QueryConfig, values?: unknown[] | Callback, done?: Callback): Promise<pg.QueryResult> {
     if (typeof values === "function") return this.query(statement, undefined, values);
     if ("submit" in Object(statement)) throw new TypeError("a client of poolOn takes no cursor or stream");

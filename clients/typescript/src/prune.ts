@@ -43,7 +43,7 @@ export class Pruner {
     return performance.now() >= this.#due;
   }
 
-  /** Runs the next step of the prune, and schedules the one after it. A failure only postpones the prune. */
+  /** Runs the next step of deleting old ids, and schedules the one after it. A failure only postpones the prune. */
   async step(): Promise<void> {
     this.#steps ??= this.#prune(this.#age);
     try {
@@ -58,7 +58,7 @@ export class Pruner {
     }
   }
 
-  /** Deletes the old ids in batches, and yields the milliseconds to wait after each step. */
+  /** Deletes old ids from processed_events in batches, and yields the milliseconds to wait after each step. */
   async *#prune(age: number): AsyncGenerator<number> {
     const { name, log } = this.#config;
     const [{ cutOff }] = (await this.#db.query(CUT_OFF, age / 1000)).rows;

@@ -110,7 +110,7 @@ export class Queues {
     this.#backlog = backlog;
   }
 
-  /** Returns the condition for handling an event straight from JetStream: that its aggregate has no queue. */
+  /** Builds the SQL condition for handling an event straight from JetStream: that its aggregate has no queue. */
   turnOf(event: Event): Turn {
     if (!this.#access.queues) return ANY_TIME;
     return withoutQueue(...this.#service, queueOf(event));
@@ -123,7 +123,11 @@ export class Queues {
     this.#nextQueue = queue;
   }
 
-  /** Returns the first row of some queue, if there is one that no loop is working on. The caller must release it. */
+  /**
+   * Finds a queue's first row that no loop is working on, reserves it within this replica, and returns it, if any.
+   *
+   * The caller must release it.
+   */
   async take(): Promise<Row | undefined> {
     for (let row = await this.#find(); row; row = await this.#find()) {
       if (this.#backlog.inWork.has(row.place)) continue;
@@ -133,7 +137,7 @@ export class Queues {
     return undefined;
   }
 
-  /** Lets the replica's loops take a row again. */
+  /** Removes a row's reservation in memory, so that the replica's loops can take it again. */
   release(row: Row): void {
     this.#backlog.inWork.delete(row.place);
   }
@@ -167,17 +171,21 @@ export class Queues {
     this.#nextQueue = row.queue;
   }
 
-  /** Makes this loop search all queues, and fetch from JetStream only once no first row is free. */
+  /** Sets a flag so that this loop searches all queues, and fetches from JetStream only once no row is free. */
   searchNext(): void {
     this.#mustSearch = true;
   }
 
-  /** Sends the search of all queues, if this replica ever does, and takes no row. The search writes nothing. */
+  /**
+   * Runs the search of all queues once as a trial, if this replica uses queues, and takes no row.
+   *
+   * The search writes nothing.
+   */
   async rehearse(): Promise<void> {
     if (this.#mayHaveRows()) await this.#search();
   }
 
-  /** Logs every five minutes that the rows stop the fetching, and names the largest queue. */
+  /** Warns that inbox_held is too full to fetch events, and names its largest queue, at most every five minutes. */
   async warnOfFullTable(): Promise<void> {
     if (performance.now() < this.#backlog.nextWarning) return;
     this.#backlog.nextWarning = performance.now() + WARN_EVERY;
@@ -194,7 +202,7 @@ export class Queues {
   }
 
   /**
-   * Returns a free first row, from the queue that this loop has last touched, or else from a search that is due.
+   * Reads a free first row from inbox_held: of this loop's last queue, or else of any queue if a search is due.
    *
    * A search of all queues reads each dead row, so it is rare.
    */
@@ -209,7 +217,7 @@ export class Queues {
     return isDue && this.#mayHaveRows() ? this.#search() : undefined;
   }
 
-  /** Searches all queues for a free first row, counts their rows, and schedules the next search. */
+  /** Searches all queues for a free first row and returns it, counts their rows, and schedules the next search. */
   async #search(): Promise<Row | undefined> {
     const began = performance.now();
     this.#backlog.nextSearch = began + searchInterval(0); // so the other loops do not search meanwhile
@@ -237,7 +245,7 @@ function queueOf(event: Event): string {
 }
 
 /**
- * Returns the milliseconds until the next search, from the duration of the last one.
+ * Computes the milliseconds until the next search of the queues, from the duration of the last one.
  *
  * A slow search, as under an old snapshot, is repeated less often.
  */

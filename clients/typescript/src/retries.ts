@@ -23,7 +23,7 @@ export class Retries {
     this.#config = config;
   }
 
-  /** Serves requests until there is none, or until a stop. */
+  /** Retries each dead letter whose retry is requested, the oldest first, until none is left or until a stop. */
   async serve(inbox: Inbox): Promise<void> {
     await this.#endFailedRequest(inbox);
     while (!this.#config.signal.aborted) {
@@ -39,7 +39,7 @@ export class Retries {
     if (reason !== undefined) this.#failure = { request, reason };
   }
 
-  /** Ends the request of the remembered failure, if there is one, and then forgets it. */
+  /** Turns the request of the last failed retry, if any, back into a plain dead letter, and forgets that failure. */
   async #endFailedRequest(inbox: Inbox): Promise<void> {
     if (!this.#failure) return;
     const { request, reason } = this.#failure;

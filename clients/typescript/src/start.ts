@@ -52,7 +52,7 @@ export class Start {
     this.#recorded = recorded;
   }
 
-  /** Returns the time of storage at which a new JetStream consumer begins, or nothing for the whole stream. */
+  /** Computes the time of storage at which a new JetStream consumer begins, or nothing for the whole stream. */
   ofNewConsumer(): string | undefined {
     const { startTime, handlers } = this.#config;
     if (!startTime) return this.#text;

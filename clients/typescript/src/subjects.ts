@@ -4,7 +4,7 @@ export function isPattern(text: string): boolean {
   return /^((\*|[^\s.*>]+)\.)*(\*|[^\s.*>]+|>)$/.test(text);
 }
 
-/** Tells whether wide matches every subject that narrow matches. */
+/** Tells whether the first NATS pattern matches every subject that the second matches. */
 export function covers(wide: string, narrow: string): boolean {
   const ours = wide.split(".");
   const theirs = narrow.split(".");
@@ -16,7 +16,7 @@ export function covers(wide: string, narrow: string): boolean {
   return ours.length === theirs.length;
 }
 
-/** Tells whether some subject matches both. */
+/** Tells whether some subject matches both of two NATS patterns. */
 export function overlap(one: string, other: string): boolean {
   const ours = one.split(".");
   const theirs = other.split(".");

@@ -43,7 +43,10 @@ def as_bytes(column: str) -> str:
 
 
 def decode(connection: psycopg.AsyncConnection[Any], data: bytes) -> str:
-    """Return the text that `as_bytes` has selected. A database in SQL_ASCII has the bytes that its client has sent."""
+    """Decode the bytes that `as_bytes` has selected into text.
+
+    A database in SQL_ASCII has the bytes that its client has sent.
+    """
     is_raw = connection.pgconn.parameter_status(b"server_encoding") == b"SQL_ASCII"
     return data.decode(_encoding_of(connection) if is_raw else "utf-8", errors="replace")
 
@@ -89,7 +92,10 @@ class _AsciiLoader(Loader):
 
 
 def _default_adapters() -> AdaptersMap:
-    """Build the adapters anew, because the application may have changed the global ones before this import."""
+    """Build a new map of psycopg's default adapters and the package's own, without reading the global map.
+
+    The application may have changed the global adapters before this import.
+    """
     adapters = AdaptersMap()
     postgres.register_default_types(adapters.types)
     postgres.register_default_adapters(adapters)

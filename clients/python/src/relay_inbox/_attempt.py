@@ -54,7 +54,7 @@ async def call_handler(tx: Connection, handler: Handler, message: Message, timeo
 
 
 def _judge(tx: Connection, attempt: Attempt, task: asyncio.Task[object]) -> None:
-    """Raise unless a handler that has ended in time has also succeeded."""
+    """Raise AttemptError or an outage unless a handler's finished task has succeeded and its transaction may commit."""
     err = asyncio.CancelledError("the handler was cancelled") if task.cancelled() else task.exception()
     if tx.broken:
         raise psycopg.OperationalError(f"the connection has broken during the handler: {err}")
@@ -68,7 +68,7 @@ def _judge(tx: Connection, attempt: Attempt, task: asyncio.Task[object]) -> None
 
 
 def _fault_of_transaction(tx: Connection, attempt: Attempt) -> str | None:
-    """Say why the transaction of a handler that has returned must not commit."""
+    """Say why the transaction of a handler that has returned must not commit, or return None if it may."""
     if attempt.unfinished:
         return "the handler has returned before its statements had run: await each of them"
     if tx.pgconn.pipeline_status != PipelineStatus.OFF:

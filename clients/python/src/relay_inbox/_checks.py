@@ -41,7 +41,10 @@ class Checks:
         self._has_tables = False
 
     async def prepare(self, db: Database) -> None:
-        """Create what is missing on both servers, or raise SetupError. It calls no handler."""
+        """Create the missing tables and JetStream consumers, and raise SetupError if one is unusable.
+
+        It calls no handler.
+        """
         if not self._has_tables:  # only once: a table that is dropped later must not come back empty
             self._acked = {consumer for consumer in self._of_consumer if await consumer.has_acks()}
             await prepare_tables(db, self._config.name, has_acks=bool(self._acked))
@@ -92,11 +95,11 @@ class Checks:
         await self._history.record(db, consumer.durable, info)
 
     async def _start_of_new_consumer(self, db: Database) -> str | None:
-        """Return where a new JetStream consumer begins, by the tables as they are now."""
+        """Reread the privileges and the recorded start, and return the time at which a new consumer begins, if any."""
         await self._read_settings(db)
         return self.start.of_new_consumer()
 
     async def _read_settings(self, db: Database) -> None:
-        """Read the role's privileges and the service's start."""
+        """Reload the role's privileges and the service's start from PostgreSQL into this object."""
         await self.access.read(db)
         await self.start.read(db, self.access)

@@ -48,19 +48,19 @@ ANY_TIME = Turn(_ANY_TIME)
 
 
 def with_row_lock(lock: int) -> Turn:
-    """Return the turn of an event in inbox_held, which has come once this transaction has the row's advisory lock."""
+    """Build the SQL condition that lets a queued event be claimed only if it gets its row's advisory lock."""
     return Turn(_HAS_ROW_LOCK, {"lock": lock})
 
 
 def without_queue(stream: str, queue: str) -> Turn:
-    """Return the turn of an event straight from JetStream, which has come unless its aggregate has a queue."""
+    """Build the SQL condition that lets a fetched event be claimed only if its aggregate has no queue in inbox_held."""
     return Turn(_HAS_NO_QUEUE, {"stream": stream, "queue": queue}, settings=(BY_KEY,))
 
 
 def claim_statement(
     turn: Turn, consumer: str, event_id: str, fingerprint: bytes | None
 ) -> tuple[str, dict[str, object]]:
-    """Return the SQL that claims an id in its turn, and its values by name."""
+    """Build the SQL, with its values by name, that claims an id in its turn and then deletes its old dead letter."""
     claim = _CLAIM.format(
         turn=turn.sql,
         fingerprint_column=", fingerprint" if fingerprint else "",

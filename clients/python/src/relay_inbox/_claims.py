@@ -35,7 +35,7 @@ class Claims:
 
     @asynccontextmanager
     async def transaction(self, event: Event, turn: Turn) -> AsyncIterator[tuple[Connection, str | None]]:
-        """Open a handler's transaction with the claim, or raise OutOfTurnError.
+        """Run the block in a transaction that first claims the event's id, and commit it, or raise OutOfTurnError.
 
         The block gets the recorded id, or None for a duplicate.
         """
@@ -64,7 +64,7 @@ class Claims:
         return event.id if is_new else await self._resolve_conflict(event, fingerprint)
 
     async def _resolve_conflict(self, event: Event, fingerprint: bytes | None) -> str | None:
-        """Decide whether an event whose id is already recorded is a duplicate, or a new event with the same id.
+        """Decide whether an event with a known id is a duplicate, and claim a substitute id for it if it is not.
 
         Return None for a duplicate, and otherwise the substitute id that it has claimed.
         """
@@ -83,7 +83,7 @@ class Claims:
         return None
 
     async def _insert(self, event_id: str, fingerprint: bytes | None) -> bool:
-        """Claim an id, and tell whether it was new."""
+        """Insert an id into processed_events unless it is there, and tell whether it was new."""
         sql, values = claim_statement(ANY_TIME, self._name, event_id, fingerprint)
         (inserted,) = await self._db.row(sql, **values)
         return bool(inserted)

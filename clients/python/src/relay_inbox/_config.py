@@ -56,7 +56,7 @@ class Config:
             raise TypeError(f"stop is {self.stop!r}: want an asyncio.Event")
 
     def durables(self) -> list[Durable]:
-        """Return the JetStream consumers that the service reads."""
+        """Compute the names and subjects of the service's JetStream consumers from its name and its handlers."""
         return durables_of(self.name, self.handlers)
 
 

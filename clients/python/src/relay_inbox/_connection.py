@@ -34,7 +34,10 @@ current_attempt: ContextVar[Attempt | None] = ContextVar("attempt", default=None
 
 
 def _counted(statement: Coroutine[Any, Any, Any]) -> Coroutine[Any, Any, Any]:
-    """Count a statement until it has run. One that lacks its await never runs, and its event must not be acked."""
+    """Wrap a statement's coroutine so that the current attempt counts it as unfinished until it has run.
+
+    One that lacks its await never runs, and its event must not be acked.
+    """
     attempt = current_attempt.get()
     if attempt is None:
         return statement

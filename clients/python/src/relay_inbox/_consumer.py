@@ -89,7 +89,7 @@ class Consumer:
         return info
 
     async def _complete_filter(self, settings: Any) -> Any:
-        """Give the consumer the filter that its creation has left in its metadata, and return its new info."""
+        """Move the pending subjects from the JetStream consumer's metadata to its filter, and return its new info."""
         metadata = {key: value for key, value in settings["metadata"].items() if key != _PENDING_FILTER}
         return await self._update(settings | {"filter_subjects": _pending_filter_of(settings), "metadata": metadata})
 

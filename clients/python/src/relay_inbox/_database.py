@@ -127,7 +127,7 @@ class Database:
         return await cursor.fetchone() or ()
 
     def decode(self, data: bytes) -> str:
-        """Return the text of a column that the latest statement has selected with `as_bytes`."""
+        """Decode the bytes of a column that the latest statement has selected with `as_bytes` into text."""
         assert self._connection is not None
         return _adapters.decode(self._connection, data)
 

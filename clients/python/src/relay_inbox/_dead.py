@@ -52,7 +52,7 @@ class DeadLetters:
         await self._db.execute(_STORE, self._name, *event.to_row(), self._spell(reason), attempts)
 
     async def find_request(self) -> Request | None:
-        """Return the request to retry the oldest dead letter that has one, if there is any."""
+        """Look up the oldest dead letter in inbox_dead whose retry is requested, and return that request, if any."""
         row = await self._db.row(_FIND_REQUEST, self._name, self._stream, self._handled)
         return Request(self._db.decode(row[0]), row[1]) if row else None
 
@@ -75,6 +75,6 @@ class DeadLetters:
             await self._db.execute(_END_REQUEST, self._spell(reason), self._name, request.event_id, request.attempts)
 
     def _spell(self, reason: str) -> str:
-        """Return a reason as the database can store it, which outside UTF8 is ASCII with escapes."""
+        """Convert a failure's reason to text that the database can store, which outside UTF8 is ASCII with escapes."""
         text = storable(reason)
         return text if self._access.unicode else text.encode("ascii", "backslashreplace").decode()

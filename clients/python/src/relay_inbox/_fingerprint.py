@@ -49,7 +49,7 @@ def substitute_of(event: Event, own: bytes, stored: bytes | None) -> str | None:
 
 
 def qualified_id(event: Event) -> str:
-    """Return the id under which an event is recorded if another source has used its id first."""
+    """Build the id "ID from SOURCE", under which an event is recorded if another source has used its id first."""
     return f"{event.id} from {_source_of(event)}"
 
 

@@ -86,7 +86,7 @@ class History:
 
 
 def _updated(stored: Json, info: Any, handled: list[str], former_filter: list[str] | None) -> Json:
-    """Return the history with its last entry extended, or with a new one if the filter or what it lacks has changed."""
+    """Compute a new history: the last entry extended, or one added if the filter or what it lacks has changed."""
     if _is_outdated(info, stored):
         return stored
     history = _history_of(info, stored)
@@ -119,7 +119,7 @@ def _updated(stored: Json, info: Any, handled: list[str], former_filter: list[st
 
 
 def _is_outdated(info: Any, stored: Json) -> bool:
-    """Tell whether another replica has recorded a newer consumer or filter since this one got the info."""
+    """Tell whether the given history has a newer consumer or filter than the info, as another replica can record."""
     latest = _latest_of(stored)
     if "last" not in latest or _seconds(latest["last"]["at"]) <= _seconds(info["ts"]):
         return False
@@ -127,7 +127,7 @@ def _is_outdated(info: Any, stored: Json) -> bool:
 
 
 def _history_of(info: Any, stored: Json) -> Json:
-    """Return the stored history if it is about this consumer, and an empty one if the consumer was recreated."""
+    """Return the given history if it is about this consumer, and an empty one if the consumer was recreated."""
     if _has_same_creation(info, stored):
         return stored
     # A move of the stream gives a consumer a new time of creation, but keeps its position.

@@ -55,7 +55,7 @@ class Inbox:
         self._last_reason = ""
 
     async def settle(self, event: Event, attempt: int, turn: Turn) -> bool:
-        """Make one attempt at an event, and tell whether its effect or its dead letter has committed.
+        """Attempt an event once, store it as a dead letter if it fails for good, and tell whether either has committed.
 
         If neither has, the event is to be tried again.
         """
@@ -81,7 +81,7 @@ class Inbox:
                 await self._db.execute(_DISCARD, self._config.name, claimed_id)
 
     async def retry(self, request: Request) -> str | None:
-        """Make one attempt at a request's dead letter, and return the reason if that fails, which it also logs."""
+        """Run a dead letter's handler once and delete the letter, or log and return the reason if that fails."""
         label = request.label
         try:
             async with self._db.transaction() as (tx, _):

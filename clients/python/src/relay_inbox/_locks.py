@@ -24,7 +24,10 @@ _WAITS_BEFORE_WARNING = 7  # about the time after which the other replica calls 
 
 @asynccontextmanager
 async def short_waits(db: Database) -> AsyncIterator[None]:
-    """Raise OutOfTurnError if a statement of the block waits three seconds for a lock. It needs an open transaction."""
+    """Run the block with a lock_timeout of three seconds, and raise OutOfTurnError if a statement exceeds it.
+
+    It needs an open transaction.
+    """
     former, _ = await db.row(_SHORTEN_WAITS)
     try:
         yield

@@ -60,7 +60,7 @@ class Loop:
         self._next_yield = 0.0
 
     async def rehearse(self) -> None:
-        """Send the statements that each event needs, and leave nothing behind. It raises if PostgreSQL refuses one."""
+        """Try a made-up event's claim and the search of the queues, keep nothing, and raise if PostgreSQL refuses."""
         event = Event(f"probe {secrets.token_hex(6)}", self._replica.config.stream, 0, "", {}, b"")
         await self._inbox.claims.rehearse(event, self._queues.turn_of(event))
         await self._queues.rehearse()
@@ -152,7 +152,7 @@ class Loop:
             self._queues.release(row)
 
     async def _yield_row(self) -> None:
-        """Leave a failed row to the other replicas until they have searched, at most once in ten seconds.
+        """Sleep until the other replicas have had time to find a failed row, but at most once in ten seconds.
 
         After each quick failure, that would double the time until the event becomes a dead letter.
         """

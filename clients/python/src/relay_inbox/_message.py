@@ -29,7 +29,7 @@ class Message:
         return self.headers.get("Relay-Aggregate-Id")
 
     def json(self) -> Any:
-        """Parse the payload, or raise PermanentError if it is no JSON."""
+        """Parse the payload as JSON, or raise PermanentError if it is malformed."""
         try:
             return json.loads(self.data)
         except ValueError as err:

@@ -19,7 +19,7 @@ class Durable:
 
 
 def durables_of(name: str, subjects: Iterable[str]) -> list[Durable]:
-    """Return a service's JetStream consumers: one for each partition, or else one with the service's name.
+    """Compute the names and subjects of a service's consumers: one for each partition, or else one with its name.
 
     It raises ValueError if the subjects misuse the token.
     """
@@ -35,7 +35,7 @@ def durables_of(name: str, subjects: Iterable[str]) -> list[Durable]:
 
 
 def pattern_of(subject: str) -> str:
-    """Return a handler's subject with * in place of the token.
+    """Return a handler's subject with * in place of the token {partition:N}.
 
     A dead letter thus finds its handler even after the number of partitions has changed.
     """
@@ -43,7 +43,7 @@ def pattern_of(subject: str) -> str:
 
 
 def _partitions_of(subject: str) -> int:
-    """Return the N of a subject's token, or raise ValueError unless it has exactly one, and no other braces."""
+    """Parse N from a subject's {partition:N}, or raise ValueError unless it has just one, and no other braces."""
     numbers = [int(digits) for digits in _TOKEN.findall(subject)]
     has_other_braces = re.search("[{}]", pattern_of(subject))
     if len(numbers) != 1 or numbers[0] > _MOST_PARTITIONS or has_other_braces:

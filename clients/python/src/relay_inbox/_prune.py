@@ -45,7 +45,7 @@ class Pruner:
         return time.monotonic() >= self._due
 
     async def step(self) -> None:
-        """Run the next step of the prune, and schedule the one after it. A failure only postpones the prune."""
+        """Run the next step of deleting old ids, and schedule the one after it. A failure only postpones the prune."""
         try:
             pause = await anext(self._steps)
         except StopAsyncIteration:
@@ -59,7 +59,7 @@ class Pruner:
         self._due = time.monotonic() + pause
 
     async def _prune(self) -> AsyncGenerator[float]:
-        """Delete the old ids in batches, and yield the seconds to wait after each step."""
+        """Delete old ids from processed_events in batches, and yield the seconds to wait after each step."""
         (cut_off,) = await self._db.row("SELECT extract(epoch FROM now())::float8 - %s", self._age.total_seconds())
         stream = await self._consumers[0].stream_info()
         max_age = timedelta(seconds=stream["config"]["max_age"] / SECOND)

@@ -104,7 +104,7 @@ class Queues:
         self._must_search = False
 
     def turn_of(self, event: Event) -> Turn:
-        """Return the condition for handling an event straight from JetStream: that its aggregate has no queue."""
+        """Build the SQL condition for handling an event straight from JetStream: that its aggregate has no queue."""
         if not self._access.queues:
             return ANY_TIME
         return without_queue(self._stream, _queue_of(event))
@@ -117,7 +117,7 @@ class Queues:
         self._next_queue = queue
 
     async def take(self) -> Row | None:
-        """Return the first row of some queue, if there is one that no loop is working on.
+        """Find a queue's first row that no loop is working on, reserve it within this replica, and return it, if any.
 
         The caller must release it.
         """
@@ -128,7 +128,7 @@ class Queues:
         return None
 
     def release(self, row: Row) -> None:
-        """Let the replica's loops take a row again."""
+        """Remove a row's reservation in memory, so that the replica's loops can take it again."""
         self._backlog.in_work.remove(row.place)
 
     async def delete(self, row: Row) -> None:
@@ -156,16 +156,19 @@ class Queues:
         self._next_queue = row.queue
 
     def search_next(self) -> None:
-        """Make this loop search all queues, and fetch from JetStream only once no first row is free."""
+        """Set a flag so that this loop searches all queues, and fetches from JetStream only once no row is free."""
         self._must_search = True
 
     async def rehearse(self) -> None:
-        """Send the search of all queues, if this replica ever does, and take no row. The search writes nothing."""
+        """Run the search of all queues once as a trial, if this replica uses queues, and take no row.
+
+        The search writes nothing.
+        """
         if self._may_have_rows():
             await self._search()
 
     async def warn_of_full_table(self) -> None:
-        """Log every five minutes that the rows stop the fetching, and name the largest queue."""
+        """Warn that inbox_held is too full to fetch events, and name its largest queue, at most every five minutes."""
         if time.monotonic() < self._backlog.next_warning:
             return
         self._backlog.next_warning = time.monotonic() + _WARN_EVERY_SECONDS
@@ -181,7 +184,7 @@ class Queues:
         return self._begins_queues or bool(self._access.queues)
 
     async def _find(self) -> Row | None:
-        """Return a free first row, from the queue that this loop has last touched, or else from a search that is due.
+        """Read a free first row from inbox_held: of this loop's last queue, or else of any queue if a search is due.
 
         A search of all queues reads each dead row, so it is rare.
         """
@@ -193,7 +196,7 @@ class Queues:
         return await self._search() if is_due and self._may_have_rows() else None
 
     async def _search(self) -> Row | None:
-        """Search all queues for a free first row, count their rows, and schedule the next search."""
+        """Search all queues for a free first row and return it, count their rows, and schedule the next search."""
         began = time.monotonic()
         self._backlog.next_search = began + _search_interval(0)  # so the other loops do not search meanwhile
         in_work = "{" + ",".join(map(str, self._backlog.in_work)) + "}"
@@ -217,7 +220,7 @@ def _queue_of(event: Event) -> str:
 
 
 def _search_interval(duration: float) -> float:
-    """Return the seconds until the next search, from the duration of the last one.
+    """Compute the seconds until the next search of the queues, from the duration of the last one.
 
     A slow search, as under an old snapshot, is repeated less often.
     """

@@ -33,7 +33,7 @@ class Retries:
         self._failure: _Failure | None = None
 
     async def serve(self, inbox: Inbox) -> None:
-        """Serve requests until there is none, or until a stop."""
+        """Retry each dead letter whose retry is requested, the oldest first, until none is left or until a stop."""
         await self._end_failed_request(inbox)
         while not self._stop.is_set() and (request := await inbox.dead.find_request()):
             await outwait_locks(partial(self._retry, inbox, request), self._stop, request.label)
@@ -45,7 +45,7 @@ class Retries:
             self._failure = _Failure(request, reason)
 
     async def _end_failed_request(self, inbox: Inbox) -> None:
-        """End the request of the remembered failure, if there is one, and then forget it."""
+        """Turn the request of the last failed retry, if any, back into a plain dead letter, and forget that failure."""
         if failure := self._failure:
             end = partial(inbox.dead.end_request, failure.request, failure.reason)
             await outwait_locks(end, self._stop, failure.request.label)

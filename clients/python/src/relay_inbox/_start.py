@@ -57,7 +57,7 @@ class Start:
         self._recorded = recorded
 
     def of_new_consumer(self) -> str | None:
-        """Return the time of storage at which a new JetStream consumer begins, or None for the whole stream."""
+        """Compute the time of storage at which a new JetStream consumer begins, or None for the whole stream."""
         given = self._config.start_time
         if given is None:
             return self._text

@@ -11,7 +11,7 @@ def is_pattern(text: str) -> bool:
 
 
 def covers(wide: str, narrow: str) -> bool:
-    """Tell whether wide matches every subject that narrow matches."""
+    """Tell whether the first NATS pattern matches every subject that the second matches."""
     for ours, theirs in zip(wide.split("."), narrow.split("."), strict=False):
         if ours == ">":
             return True
@@ -21,7 +21,7 @@ def covers(wide: str, narrow: str) -> bool:
 
 
 def overlap(one: str, other: str) -> bool:
-    """Tell whether some subject matches both."""
+    """Tell whether some subject matches both of two NATS patterns."""
     for tokens in zip(one.split("."), other.split("."), strict=False):
         if ">" in tokens:
             return True
