@@ -65,9 +65,9 @@ type Service struct {
 // warns if PUBLIC or the roles of a Data API can reach those tables. If the application has a table processed_events of
 // its own in which the inbox cannot work, Serve returns ErrTables and changes nothing; see docs/from-a-consumer.md.
 //
-// On an existing consumer it only adds subjects, and logs other differences: during a rollout, an old replica that
-// narrowed the filter would make the new ones skip events. So a subject that you have removed from the service is still
-// delivered, until you edit the consumer; see [Handlers].
+// On an existing consumer it only adds subjects and updates the number of partitions, and logs other differences: during
+// a rollout, an old replica that narrowed the filter would make the new ones skip events. So a subject that you have
+// removed from the service is still delivered, until you edit the consumer; see [Handlers].
 //
 // A service starts without history if ConfigureConsumer sets DeliverNewPolicy. That means the moment at which this Name
 // first asked for it, which Serve records in inbox_consumers: a JetStream consumer that is created again begins there,

@@ -41,7 +41,7 @@ func TestPagesShowTheExamples(t *testing.T) {
 	var shown []string
 	for _, block := range reference.Blocks(pages) {
 		isProgram := block.Language == "python" || block.Language == "ts"
-		if isProgram && !strings.HasPrefix(block.Text, "def include_name") {
+		if isProgram {
 			shown = slices.AppendSeq(shown, strings.Lines(block.Text))
 		}
 	}

@@ -56,6 +56,26 @@ func TestAlembicLeavesTheInbox(t *testing.T) {
 	}
 }
 
+// The page's commands generate a migration beside an outbox and an inbox. These servers stand in for the script's.
+func TestAlembicOfTheFlow(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newSite(t, python(t, integrations+"ordering_sqlalchemy.py", integrations+"shipping_sqlalchemy.py"))
+	s.Exec(`DROP TABLE effects, members, deferred;` + inbox.DDL())
+	s.MustDo("outbox", "create")
+	const relations = `SELECT string_agg(relname, ' ' ORDER BY relname) FROM pg_class WHERE relname ~ '^(outbox|inbox|processed)'`
+	before := s.Text(relations)
+	examples, err := filepath.Abs(integrations)
+	s.Must(err)
+	commands := strings.NewReplacer("sh with-relay.sh ", "", "../relay/examples/integrations", `"$1"`).
+		Replace(developmentBlock(t, "alembic init"))
+	const functions = `pip() { :; }; alembic() { "$0" -m alembic "$@"; }; `
+	harness.Execute(t, filepath.Dir(s.service.script), "env", "DATABASE_URL="+s.Database,
+		"sh", "-ec", functions+commands+"\nalembic upgrade head; alembic check", s.service.interpreter, examples)
+	s.expectRows(relations, before)
+	s.expectRows(`SELECT tablename FROM pg_tables WHERE tablename IN ('orders', 'shipments') ORDER BY 1`, "orders", "shipments")
+}
+
 // Django needs no setting, also when it empties the database between two tests.
 func TestDjangoLeavesTheOutbox(t *testing.T) {
 	t.Parallel()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/fixture"
 	"github.com/relay/relay/test/reference"
@@ -151,7 +152,7 @@ func leftoversOfAnotherNumber(s *site) {
 	s.expectEffects("retried", "held", "new")
 }
 
-// Only one partition has acks, which is enough to tell that the tables were dropped, and that ids may be gone.
+// Only one partition has acks, which is enough to tell that ids may be gone, or that the tables were dropped.
 func acksOfOnePartition(s *site) {
 	s.aggregate = s.aggregateIn(s.partitions - 1)
 	s.publish("first")
@@ -159,8 +160,13 @@ func acksOfOnePartition(s *site) {
 	s.expectEffects("first")
 	s.terminate(replica)
 	s.Exec(`DELETE FROM processed_events; DELETE FROM inbox_horizons`)
-	s.awaitLog(s.replica(), ready)
+	replica = s.replica()
+	s.awaitLog(replica, ready)
+	s.terminate(replica)
 	s.expectRows(`SELECT consumer FROM inbox_horizons`)
+
+	s.Exec(`DROP TABLE processed_events`)
+	s.awaitLog(s.replica(), "a migration tool has dropped the inbox")
 }
 
 func filtersOfPartitions(s *site) {
@@ -169,6 +175,22 @@ func filtersOfPartitions(s *site) {
 	for i, durable := range s.durables() {
 		s.awaitLog(upgraded, fmt.Sprintf("nats consumer edit OUTBOX %s --filter=outbox.%d.order.placed", durable, i))
 	}
+}
+
+// The consumers exist without the number, and NATS does not answer their update.
+func refusedUpdateOfTheNumber(s *site) {
+	s.partitions = 1
+	s.impatientConsumer()
+	s.NATSProxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if m.ToServer && strings.HasPrefix(m.Subject, "$JS.API.CONSUMER.CREATE.") {
+			return sandbox.Drop
+		}
+		return sandbox.Forward
+	})
+	s.publish("first")
+	replica := s.replica()
+	s.expectEffects("first")
+	s.awaitLog(replica, "is not marked for this replica's 1 partitions")
 }
 
 func concurrencyBesidePartitions(s *site) {

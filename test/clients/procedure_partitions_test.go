@@ -122,8 +122,10 @@ func (o *operator) expectMisfit(subjectFlag, text string) {
 	}
 	harness.Says(o.T, "verify", strings.Join(strings.Fields(report), " "), text)
 	o.Stop()
-	o.Run(subjectFlag, "--listen=127.0.0.1:0") // its monitor looks at the consumers
+	o.Run(subjectFlag, "--listen=127.0.0.1:0")
+	ask := harness.Asks(o.T, o.Relay.Log)
 	sandbox.WaitFor(o.T, harness.Limit, "the leader warns", func() (bool, error) {
+		ask("/metrics") // without a scrape, the leader looks at the consumers only once a minute
 		return strings.Contains(o.Relay.Log(), text), nil
 	})
 }
@@ -136,21 +138,32 @@ func (o *operator) wrongNumberOfPartitions() {
 	subjectFlag := o.subjectFlag()
 	o.Run(subjectFlag)
 	o.partitions = 2
-	o.add(withBothHandlers)
+	wrong := o.add(withBothHandlers)
 	o.owe(placed, 6)
 	o.awaitIdle()
 	o.expectMisfit(subjectFlag, misfit)
 
 	o.partitions = 4
-	right := o.restart(withBothHandlers)
+	right := o.add(withBothHandlers)
+	o.awaitWarningOfTheNumber(wrong)
+	o.terminate(wrong)
+	o.running = o.running[1:]
 	o.expectOwed()
 
 	o.partitions = 2
 	o.add(withBothHandlers)
 	o.expectMisfit(subjectFlag, misfit)
-	if o.service.script != goScript {
-		o.awaitLog(right, "is not marked for this replica's 4 partitions")
+	o.awaitWarningOfTheNumber(right)
+}
+
+// awaitWarningOfTheNumber waits until a replica logs that a later one has another number of partitions.
+func (o *operator) awaitWarningOfTheNumber(replica *sandbox.Process) {
+	o.T.Helper()
+	if o.service.script == goScript {
+		o.awaitLog(replica, "a replica has another number of partitions")
+		return
 	}
+	o.awaitLog(replica, "is not marked for this replica's")
 }
 
 // Each partition has had a call of serve with a name of its own. The changelog's statement joins their records.

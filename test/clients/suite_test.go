@@ -251,6 +251,7 @@ func partitionCases() cases {
 		"stuck partition":        pruneWaitsForEachPartition,
 		"leftovers":              leftoversOfAnotherNumber,
 		"acks of one partition":  acksOfOnePartition,
+		"refused update":         refusedUpdateOfTheNumber,
 		"filters":                filtersOfPartitions,
 		"concurrency":            concurrencyBesidePartitions,
 	}

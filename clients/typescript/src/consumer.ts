@@ -15,7 +15,7 @@ import { nanos } from "@nats-io/transport-node";
 import type { Broker } from "./broker.js";
 import type { Config } from "./config.js";
 import { FETCH_WAIT } from "./deliveries.js";
-import { SetupError } from "./errors.js";
+import { describe, SetupError } from "./errors.js";
 import type { Durable } from "./partitions.js";
 import { overlap, uncovered } from "./subjects.js";
 
@@ -110,7 +110,13 @@ export class Consumer {
    */
   async #tellPartitions(info: ConsumerInfo): Promise<ConsumerInfo> {
     if (isMarkedFor(this.durable, info.config)) return info;
-    return this.#update({ ...info.config, metadata: { ...info.config.metadata, ...metadataOf(this.durable) } });
+    try {
+      return await this.#update({ ...info.config, metadata: { ...info.config.metadata, ...metadataOf(this.durable) } });
+    } catch (err) {
+      // The service works without it, as for a user who may not update consumers.
+      this.#warn([`keeps its metadata: ${describe(err)}`]);
+      return info;
+    }
   }
 
   /** Changes the consumer's settings, and returns its new info. */
@@ -155,8 +161,8 @@ function settingsFor(durable: Durable, start: string | undefined): Partial<Consu
     ack_wait: nanos(10_000),
     max_ack_pending: 1,
     max_deliver: -1,
-    metadata: metadataOf(durable),
   };
+  if (durable.partitions > 0) settings.metadata = metadataOf(durable);
   const { subjects } = durable;
   if (start) {
     settings.deliver_policy = "by_start_time";

@@ -94,7 +94,7 @@ export class Loop {
     const deliveries = new Deliveries(this.#replica.config, this.#consumer.durable.name, this.#replica.broker);
     try {
       while (!stop.aborted) {
-        await this.#step(deliveries);
+        await this.#step(deliveries, stop);
         this.#inWork = undefined;
       }
     } finally {
@@ -102,11 +102,13 @@ export class Loop {
     }
   }
 
-  /** Does the most urgent piece of work: the checks, a step of the prune, a queued event, or a fetch. */
-  async #step(deliveries: Deliveries): Promise<void> {
+  /** Runs the checks that are due, and then does one thing: a step of the prune, a queued event, or a fetch. */
+  async #step(deliveries: Deliveries, stop: AbortSignal): Promise<void> {
     // A broken connection must show before this loop has the one message in flight.
     if (this.#db.isIdle()) await this.#db.query("SELECT");
-    if (this.#checks.areDue(this.#consumer)) return this.#checks.run(this.#db, this.#inbox, this.#consumer);
+    if (this.#checks.areDue(this.#consumer)) await this.#checks.run(this.#db, this.#inbox, this.#consumer);
+    // Other work follows in the same step. Two slow checks could otherwise be due in turn for ever.
+    if (stop.aborted) return;
     if (this.#pruner?.isDue()) return this.#pruner.step();
     const row = await this.#queues.take();
     if (row) return this.#handleRow(row);
@@ -188,7 +190,8 @@ export class Loop {
   async #yieldRow(): Promise<void> {
     if (performance.now() < this.#nextYield) return;
     // Their searches take about as long as those of this replica, and so are about as far apart.
-    await sleep(YIELD + Math.min(this.#replica.backlog.searchInterval, LONGEST_SEARCH_WAIT));
+    const time = YIELD + Math.min(this.#replica.backlog.searchInterval, LONGEST_SEARCH_WAIT);
+    await sleep(time, undefined, { signal: this.#replica.config.signal }).catch(() => {}); // a stop ends it early
     this.#nextYield = performance.now() + YIELD_ROW_EVERY;
   }
 }

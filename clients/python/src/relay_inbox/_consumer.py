@@ -10,11 +10,12 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+import nats.errors
 from nats.js.errors import APIError
 
 from ._broker import SECOND, Broker
 from ._config import Config
-from ._errors import SetupError
+from ._errors import SetupError, describe
 from ._partitions import Durable
 from ._subjects import overlap, uncovered
 
@@ -100,7 +101,13 @@ class Consumer:
         """
         settings = info["config"]
         metadata = settings.get("metadata", {}) | _metadata_of(self.durable)
-        return info if metadata == settings.get("metadata") else await self._update(settings | {"metadata": metadata})
+        if metadata == settings.get("metadata"):
+            return info
+        try:
+            return await self._update(settings | {"metadata": metadata})
+        except nats.errors.Error as err:  # the service works without it, as for a user who may not update consumers
+            self._warn([f"keeps its metadata: {describe(err)}"])
+            return info
 
     async def _update(self, settings: object) -> Any:
         """Change the consumer's settings, and return its new info."""
@@ -134,8 +141,9 @@ def _settings_for(durable: Durable, start: str | None) -> dict[str, object]:
         "ack_wait": 10 * SECOND,
         "max_ack_pending": 1,
         "max_deliver": -1,
-        "metadata": _metadata_of(durable),
     }
+    if durable.partitions:
+        settings["metadata"] = _metadata_of(durable)
     subjects = durable.subjects
     if start:
         settings |= {"deliver_policy": "by_start_time", "opt_start_time": start}

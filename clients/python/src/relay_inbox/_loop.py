@@ -21,6 +21,7 @@ from ._inbox import Inbox
 from ._outages import Outages
 from ._prune import Pruner
 from ._queues import Backlog, Queues, Row
+from ._tasks import run_until
 
 _PAUSE_SECONDS = 1  # after a failed attempt, and while the queues are full
 # A loop that has failed stays away from its event for this long, so that a waiting replica gets the next attempt.
@@ -87,12 +88,15 @@ class Loop:
                 self._in_work = None
 
     async def _step(self, deliveries: Deliveries) -> None:
-        """Do the most urgent piece of work: the checks, a step of the prune, a queued event, or a fetch."""
+        """Run the checks that are due, and then do one thing: a step of the prune, a queued event, or a fetch."""
         if self._db.is_idle():  # a broken connection must show before this loop has the one message in flight
             await self._db.execute("SELECT")
         if self._checks.are_due(self._consumer):
             await self._checks.run(self._db, self._inbox, self._consumer)
-        elif self._pruner and self._pruner.is_due():
+        # Other work follows in the same step. Two slow checks could otherwise be due in turn for ever.
+        if self._stop.is_set():
+            return
+        if self._pruner and self._pruner.is_due():
             await self._pruner.step()
         elif row := await self._queues.take():
             await self._handle_row(row)
@@ -159,5 +163,6 @@ class Loop:
         if time.monotonic() < self._next_yield:
             return
         # Their searches take about as long as those of this replica, and so are about as far apart.
-        await asyncio.sleep(_YIELD_SECONDS + min(self._replica.backlog.search_interval, _LONGEST_SEARCH_WAIT_SECONDS))
+        seconds = _YIELD_SECONDS + min(self._replica.backlog.search_interval, _LONGEST_SEARCH_WAIT_SECONDS)
+        await run_until(self._stop, asyncio.sleep(seconds))
         self._next_yield = time.monotonic() + _YIELD_ROW_EVERY_SECONDS
