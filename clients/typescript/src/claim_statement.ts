@@ -42,12 +42,12 @@ export function claimStatement(turn: Turn, name: string, id: string, fingerprint
 
 export const ANY_TIME: Turn = { text: "SELECT" };
 
-/** Builds the SQL condition that lets a queued event be claimed only if it gets its row's advisory lock. */
+/** Builds the Turn, a SELECT that gates a claim, which tries to take the advisory lock of a queued row. */
 export function withRowLock(lock: bigint): Turn {
   return { text: `SELECT WHERE pg_try_advisory_xact_lock(${lock})` };
 }
 
-/** Builds the SQL condition that lets a fetched event be claimed only if its aggregate has no queue in inbox_held. */
+/** Builds the Turn, a SELECT that gates a claim, which finds a row only if the given aggregate has no queue. */
 export function withoutQueue(name: string, stream: string, queue: string): Turn {
   // This runs after BY_KEY and in the handler's transaction, so it resets both settings, with NULL. Its WITH only locks
   // processed_events first, as a migration of the inbox's tables does, with which it could otherwise deadlock.

@@ -104,9 +104,11 @@ export class Loop {
 
   /** Runs the checks that are due, and then does one thing: a step of the prune, a queued event, or a fetch. */
   async #step(deliveries: Deliveries, stop: AbortSignal): Promise<void> {
-    // A broken connection must show before this loop has the one message in flight.
-    if (this.#db.isIdle()) await this.#db.query("SELECT");
-    if (this.#checks.areDue(this.#consumer)) await this.#checks.run(this.#db, this.#inbox, this.#consumer);
+    await this.#testIdleConnection();
+    if (this.#checks.areDue(this.#consumer)) {
+      await this.#checks.run(this.#db, this.#inbox, this.#consumer);
+      await this.#testIdleConnection(); // another loop's retries can have taken long
+    }
     // Other work follows in the same step. Two slow checks could otherwise be due in turn for ever.
     if (stop.aborted) return;
     if (this.#pruner?.isDue()) return this.#pruner.step();
@@ -118,6 +120,15 @@ export class Loop {
     }
     const delivery = await deliveries.fetch();
     if (delivery) return this.#handleDelivery(delivery);
+  }
+
+  /**
+   * Sends a statement if the connection has been idle, so that a broken one shows before the next fetch.
+   *
+   * Otherwise it would show while this loop has the one message in flight.
+   */
+  async #testIdleConnection(): Promise<void> {
+    if (this.#db.isIdle()) await this.#db.query("SELECT");
   }
 
   /**
@@ -191,7 +202,9 @@ export class Loop {
     if (performance.now() < this.#nextYield) return;
     // Their searches take about as long as those of this replica, and so are about as far apart.
     const time = YIELD + Math.min(this.#replica.backlog.searchInterval, LONGEST_SEARCH_WAIT);
-    await sleep(time, undefined, { signal: this.#replica.config.signal }).catch(() => {}); // a stop ends it early
+    // A stop ends the wait. Node.js would warn of a leak if over ten loops listened to the application's own signal.
+    const signal = AbortSignal.any([this.#replica.config.signal]);
+    await sleep(time, undefined, { signal }).catch(() => {});
     this.#nextYield = performance.now() + YIELD_ROW_EVERY;
   }
 }

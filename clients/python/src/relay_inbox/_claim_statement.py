@@ -48,12 +48,12 @@ ANY_TIME = Turn(_ANY_TIME)
 
 
 def with_row_lock(lock: int) -> Turn:
-    """Build the SQL condition that lets a queued event be claimed only if it gets its row's advisory lock."""
+    """Build the Turn, a SELECT that gates a claim, which tries to take the advisory lock of a queued row."""
     return Turn(_HAS_ROW_LOCK, {"lock": lock})
 
 
 def without_queue(stream: str, queue: str) -> Turn:
-    """Build the SQL condition that lets a fetched event be claimed only if its aggregate has no queue in inbox_held."""
+    """Build the Turn, a SELECT that gates a claim, which finds a row only if the given aggregate has no queue."""
     return Turn(_HAS_NO_QUEUE, {"stream": stream, "queue": queue}, settings=(BY_KEY,))
 
 

@@ -89,10 +89,10 @@ class Loop:
 
     async def _step(self, deliveries: Deliveries) -> None:
         """Run the checks that are due, and then do one thing: a step of the prune, a queued event, or a fetch."""
-        if self._db.is_idle():  # a broken connection must show before this loop has the one message in flight
-            await self._db.execute("SELECT")
+        await self._test_idle_connection()
         if self._checks.are_due(self._consumer):
             await self._checks.run(self._db, self._inbox, self._consumer)
+            await self._test_idle_connection()  # another loop's retries can have taken long
         # Other work follows in the same step. Two slow checks could otherwise be due in turn for ever.
         if self._stop.is_set():
             return
@@ -105,6 +105,14 @@ class Loop:
             await asyncio.sleep(_PAUSE_SECONDS)
         elif delivery := await deliveries.fetch():
             await self._handle_delivery(delivery)
+
+    async def _test_idle_connection(self) -> None:
+        """Send a statement if the connection has been idle, so that a broken one shows before the next fetch.
+
+        Otherwise it would show while this loop has the one message in flight.
+        """
+        if self._db.is_idle():
+            await self._db.execute("SELECT")
 
     async def _handle_delivery(self, delivery: Delivery) -> None:
         """Skip, handle or queue a fetched event, and answer JetStream after that transaction has ended.
