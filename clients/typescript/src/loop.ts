@@ -46,6 +46,8 @@ export class Loop {
   readonly #inbox: Inbox;
   readonly #queues: Queues;
   readonly #pruner: Pruner | undefined;
+  /** A copy of the application's signal. Node.js would warn of a leak if over ten loops listened to that one. */
+  readonly #ownStop: AbortSignal;
   /** The event that the loop is handling, for the log of an outage. */
   #inWork: Event | undefined;
   #nextYield = 0;
@@ -55,6 +57,7 @@ export class Loop {
     const age = config.pruneOlderThan;
     this.#replica = replica;
     this.#checks = checks;
+    this.#ownStop = AbortSignal.any([config.signal]);
     this.#consumer = consumer;
     this.#db = db;
     this.#inbox = new Inbox(config, db, checks.access);
@@ -202,9 +205,7 @@ export class Loop {
     if (performance.now() < this.#nextYield) return;
     // Their searches take about as long as those of this replica, and so are about as far apart.
     const time = YIELD + Math.min(this.#replica.backlog.searchInterval, LONGEST_SEARCH_WAIT);
-    // A stop ends the wait. Node.js would warn of a leak if over ten loops listened to the application's own signal.
-    const signal = AbortSignal.any([this.#replica.config.signal]);
-    await sleep(time, undefined, { signal }).catch(() => {});
+    await sleep(time, undefined, { signal: this.#ownStop }).catch(() => {}); // a stop ends it early
     this.#nextYield = performance.now() + YIELD_ROW_EVERY;
   }
 }
