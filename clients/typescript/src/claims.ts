@@ -36,7 +36,8 @@ export class Claims {
   }
 
   /**
-   * Runs the work in a transaction that first claims the event's id, and commits it, or throws OutOfTurnError.
+   * Claims the event's id in a new transaction, runs the work even for a duplicate, and commits, or throws
+   * OutOfTurnError if it is not the event's turn.
    *
    * The work gets the recorded id, or nothing for a duplicate.
    */

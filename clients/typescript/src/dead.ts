@@ -55,9 +55,10 @@ export class DeadLetters {
   }
 
   /**
-   * Deletes a request's dead letter in the open transaction, and returns its event.
+   * Deletes a request's dead letter in the open transaction and returns its event, or returns nothing if another
+   * replica has served the request.
    *
-   * It returns nothing if another replica has served the request, and throws OutOfTurnError if that is still doing so.
+   * It throws OutOfTurnError if that replica is still serving it.
    */
   async takeRequest({ id, attempts }: Request): Promise<Event | undefined> {
     const row = await withShortWaits(this.#db, async () => {

@@ -13,9 +13,10 @@ const UUID = /^(?=.{36}$)[0-9a-f]*(-[0-9a-f]*){4}$/i;
 const SERIAL = /^[0-9]+$/;
 
 /**
- * Packs an event's source, aggregate, payload and commit time into 24 bytes, or returns nothing if it needs none.
+ * Packs an event's source, aggregate, payload and commit time into 24 bytes, or returns nothing if its id is a UUID or
+ * it has no header Relay-Position.
  *
- * An id that is a UUID needs none, and only a relay tells the source of a message.
+ * An id that is a UUID needs no fingerprint, and only a relay tells the source of a message.
  */
 export function fingerprintOf(event: Event): Buffer | undefined {
   if (!headerOf(event, "Relay-Position") || UUID.test(event.id)) return undefined;

@@ -88,7 +88,10 @@ export class History {
   }
 }
 
-/** Computes a new history: the last entry extended, or one added if the filter or what it lacks has changed. */
+/**
+ * Returns the consumer's history of filters with its last entry extended to the present position, or with a new entry
+ * if the filter has changed or skips a different set of the handlers' subjects.
+ */
 export function updated(stored: Stored, info: ConsumerInfo, handled: string[], formerFilter?: string[]): Stored {
   if (isOutdated(info, stored)) return stored;
   const history = historyOf(info, stored);
@@ -147,7 +150,8 @@ function hasSameCreation(info: ConsumerInfo, stored: Stored): boolean {
 }
 
 /**
- * Computes an entry's new list of the subjects that the filter skips, by adding, confirming and expiring them.
+ * Returns the handlers' subjects that the filter skips, each with the times when a replica first and last reported its
+ * handler, and without those that no replica has reported for an hour.
  *
  * During a rollout, an old replica keeps the subjects that a new one has reported, although it lacks their handlers.
  */
@@ -166,7 +170,8 @@ function lackingOf(lacked: Lacking, present: string[], handled: string[], now: s
 }
 
 /**
- * Returns the entry with the subject added if the entry has lacked it since the given time, or else unchanged.
+ * Returns a history entry with the subject added to its filter if its "lacking" has that subject since exactly the
+ * given time, and otherwise unchanged.
  *
  * Another time means that the subject was lacking for an earlier handler, which is forgotten.
  */

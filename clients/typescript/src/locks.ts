@@ -27,7 +27,10 @@ export async function withShortWaits<T>(db: Database, work: () => Promise<T>): P
   return result;
 }
 
-/** Calls a transaction again for as long as it throws OutOfTurnError, and returns false if a stop comes first. */
+/**
+ * Calls a transaction again for as long as it throws OutOfTurnError, and returns true once it has succeeded, or false
+ * if a stop comes first.
+ */
 export async function outwaitLocks(transaction: () => Promise<void>, config: Config, label: string): Promise<boolean> {
   for (let waits = 1; ; waits++) {
     try {

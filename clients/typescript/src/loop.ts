@@ -135,9 +135,11 @@ export class Loop {
   }
 
   /**
-   * Skips, handles or queues a fetched event, and answers JetStream after that transaction has ended.
+   * Records a fetched event without an effect if it precedes the service's start, queues it if concurrency is above 1
+   * or its aggregate has a queue, and otherwise handles it at once.
    *
-   * After an outage JetStream gets no answer, and delivers the event again.
+   * JetStream is answered only after that transaction has ended. After an outage it gets no answer, and delivers the
+   * event again.
    */
   async #handleDelivery(delivery: Delivery): Promise<void> {
     const { event } = delivery;

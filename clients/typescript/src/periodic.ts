@@ -9,7 +9,11 @@ export class Periodic {
   #running: Promise<void> | undefined;
   #due = 0;
 
-  /** Tells whether a loop must call run now. That stays so until a run has succeeded. */
+  /**
+   * Tells whether a loop must call run now, which is so from the outset, and again five seconds after each success.
+   *
+   * That stays so until a run has succeeded.
+   */
   isDue(): boolean {
     return performance.now() >= this.#due;
   }
@@ -19,7 +23,7 @@ export class Periodic {
   }
 
   /**
-   * Does the work on a loop's connection, or waits for the loop that is doing it.
+   * Opens the loop's connection and calls the given function, or waits for the call that another loop has begun.
    *
    * The waiting loops share its error. If each tried in turn, each would wait out its own silent connection.
    */

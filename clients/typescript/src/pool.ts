@@ -17,10 +17,10 @@ const Pool = Object.defineProperty(class extends pg.Pool {}, "name", { value: "P
 const lastTurns = new WeakMap<Transaction, Promise<void>>();
 
 /**
- * Returns a pool for an ORM, whose statements run in tx. It has no connection of its own, and needs no end.
+ * Returns a pg.Pool for an ORM, whose statements run in tx, the handler's transaction.
  *
- * The ORM's transactions become savepoints, and take turns. The attempt fails if one of them stays open, asks for
- * another isolation level, or rolls back a statement from outside it.
+ * It has no connection of its own, and needs no end. The ORM's transactions become savepoints, and take turns. The
+ * attempt fails if one of them stays open, asks for another isolation level, or rolls back a statement from outside it.
  */
 export function poolOn(tx: Transaction): pg.Pool {
   // With another copy of pg, Prisma takes this pool for the options of a new one, which then has this Client, too.

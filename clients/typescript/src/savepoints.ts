@@ -30,7 +30,10 @@ export class Savepoints {
     return undefined;
   }
 
-  /** Marks other senders' savepoints as shared, and follows the savepoint commands of a successful statement. */
+  /**
+   * Marks as shared each open savepoint that another sender (an ORM's client, or the handler itself) has set, so that a
+   * rollback to it fails the attempt, and follows the savepoint commands of a successful statement.
+   */
   noteSuccess({ text, [SENDER]: sender }: Statement): void {
     for (const savepoint of this.#open) {
       if (savepoint.sender !== sender) savepoint.shared = true;

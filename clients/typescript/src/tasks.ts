@@ -1,9 +1,8 @@
 // Waits for work that cannot be cancelled, up to a stop, an error or a deadline.
 
 /**
- * Runs the works concurrently until all have ended.
- *
- * The first error stops the others, and is thrown when they have ended.
+ * Runs the works concurrently until all have returned, or until the first error, which aborts the others' signal and is
+ * thrown when they have ended.
  */
 export async function runAll(stop: AbortSignal, works: { run(stop: AbortSignal): Promise<void> }[]): Promise<void> {
   const failure = new AbortController();
@@ -12,7 +11,10 @@ export async function runAll(stop: AbortSignal, works: { run(stop: AbortSignal):
   failure.signal.throwIfAborted();
 }
 
-/** Waits for the work, or abandons it at the stop. */
+/**
+ * Waits until the work ends or stop is aborted, which leaves the work running, and returns nothing in both cases, or
+ * throws the work's error.
+ */
 export function runUntil(stop: AbortSignal, work: Promise<void>): Promise<void> {
   return new Promise((resolve, reject) => {
     const abandon = (): void => resolve();

@@ -7,7 +7,10 @@ import { chainOf } from "./errors.js";
 
 const statementErrors = new WeakSet<Error>();
 
-/** Throws the error of a handler's statement again, and keeps the process alive if nobody catches it. */
+/**
+ * Throws the error of a handler's statement again, after adding a process-wide listener for unhandled rejections that
+ * keeps the process alive if nobody catches that error.
+ */
 export function tolerateUnhandled(err: unknown): never {
   if (err instanceof Error) statementErrors.add(err);
   if (!process.listeners("unhandledRejection").includes(onUnhandled)) {

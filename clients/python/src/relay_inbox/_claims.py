@@ -35,7 +35,8 @@ class Claims:
 
     @asynccontextmanager
     async def transaction(self, event: Event, turn: Turn) -> AsyncIterator[tuple[Connection, str | None]]:
-        """Run the block in a transaction that first claims the event's id, and commit it, or raise OutOfTurnError.
+        """Claim the event's id in a new transaction, run the block even for a duplicate, and commit, or raise
+        OutOfTurnError if it is not the event's turn.
 
         The block gets the recorded id, or None for a duplicate.
         """

@@ -177,7 +177,7 @@ class Connection(psycopg.AsyncConnection[Any]):
 
 
 async def _refuse(attempt: Attempt) -> None:
-    """Raise an error for a statement that comes after the end of its attempt's transaction.
+    """Always raise ProgrammingError, to refuse a statement that has come after the end of its attempt's transaction.
 
     The first refusal is also logged, because it is possible that nobody awaits the statement's task.
     """

@@ -127,7 +127,9 @@ class Database:
         return await cursor.fetchone() or ()
 
     def decode(self, data: bytes) -> str:
-        """Decode the bytes of a column that the latest statement has selected with `as_bytes` into text."""
+        """Decode a column that was selected with `as_bytes` into text, using the latest statement's connection, which
+        must still be open.
+        """
         assert self._connection is not None
         return _adapters.decode(self._connection, data)
 

@@ -57,9 +57,10 @@ class DeadLetters:
         return Request(self._db.decode(row[0]), row[1]) if row else None
 
     async def take_request(self, request: Request) -> Event | None:
-        """Delete a request's dead letter in the open transaction, and return its event.
+        """Delete a request's dead letter in the open transaction and return its event, or return None if another
+        replica has served the request.
 
-        Return None if another replica has served the request, and raise OutOfTurnError if it is still doing so.
+        Raise OutOfTurnError if that replica is still serving it.
         """
         async with short_waits(self._db):
             await self._db.execute(_RESTORE_CLAIM, self._name, request.event_id)  # a replay or a prune can delete it

@@ -14,9 +14,10 @@ _EPOCH = datetime.fromtimestamp(0, timezone.utc)
 
 
 def fingerprint_of(event: Event) -> bytes | None:
-    """Pack an event's source, aggregate, payload and commit time into 24 bytes, or return None if it needs none.
+    """Pack an event's source, aggregate, payload and commit time into 24 bytes, or return None if its id is a UUID or
+    it has no header Relay-Position.
 
-    An id that is a UUID needs none, and only a relay tells the source of a message.
+    An id that is a UUID needs no fingerprint, and only a relay tells the source of a message.
     """
     if not event.headers.get("Relay-Position") or _UUID.fullmatch(event.id):
         return None

@@ -86,7 +86,9 @@ class History:
 
 
 def _updated(stored: Json, info: Any, handled: list[str], former_filter: list[str] | None) -> Json:
-    """Compute a new history: the last entry extended, or one added if the filter or what it lacks has changed."""
+    """Return the consumer's history of filters with its last entry extended to the present position, or with a new
+    entry if the filter has changed or skips a different set of the handlers' subjects.
+    """
     if _is_outdated(info, stored):
         return stored
     history = _history_of(info, stored)
@@ -145,7 +147,8 @@ def _has_same_creation(info: Any, stored: Json) -> bool:
 
 
 def _lacking(lacked: Json, present: list[str], handled: list[str], now: str) -> Json:
-    """Compute an entry's new list of the subjects that the filter skips, by adding, confirming and expiring them.
+    """Return the handlers' subjects that the filter skips, each with the times when a replica first and last reported
+    its handler, and without those that no replica has reported for an hour.
 
     During a rollout, an old replica keeps the subjects that a new one has reported, although it lacks their handlers.
     """
@@ -161,7 +164,8 @@ def _lacking(lacked: Json, present: list[str], handled: list[str], now: str) -> 
 
 
 def _backdated(entry: Json, subject: str, since: str) -> Json:
-    """Return the entry with the subject added if the entry has lacked it since the given time, or else unchanged.
+    """Return a history entry with the subject added to its filter if its "lacking" has that subject since exactly the
+    given time, and otherwise unchanged.
 
     Another time means that the subject was lacking for an earlier handler, which is forgotten.
     """

@@ -37,7 +37,9 @@ async def short_waits(db: Database) -> AsyncIterator[None]:
 
 
 async def outwait_locks(transaction: Callable[[], Awaitable[object]], stop: asyncio.Event, label: str) -> bool:
-    """Call a transaction again for as long as it raises OutOfTurnError, and return False if a stop comes first."""
+    """Call a transaction again for as long as it raises OutOfTurnError, and return True once it has succeeded, or False
+    if a stop comes first.
+    """
     for waits in itertools.count(1):
         try:
             await transaction()

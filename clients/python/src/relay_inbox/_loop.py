@@ -115,9 +115,11 @@ class Loop:
             await self._db.execute("SELECT")
 
     async def _handle_delivery(self, delivery: Delivery) -> None:
-        """Skip, handle or queue a fetched event, and answer JetStream after that transaction has ended.
+        """Record a fetched event without an effect if it precedes the service's start, queue it if concurrency is above
+        1 or its aggregate has a queue, and otherwise handle it at once.
 
-        After an outage JetStream gets no answer, and delivers the event again.
+        JetStream is answered only after that transaction has ended. After an outage it gets no answer, and delivers the
+        event again.
         """
         event = delivery.event
         self._in_work = event

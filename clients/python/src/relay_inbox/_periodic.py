@@ -18,14 +18,18 @@ class Periodic:
         self._due = 0.0
 
     def is_due(self) -> bool:
-        """Tell whether a loop must call `run` now. That stays so until a run has succeeded."""
+        """Tell whether a loop must call `run` now, which is so from the outset, and again five seconds after each
+        success.
+
+        That stays so until a run has succeeded.
+        """
         return time.monotonic() >= self._due
 
     def is_running(self) -> bool:
         return self._running is not None and not self._running.done()
 
     async def run(self, db: Database, work: Callable[[], Awaitable[None]]) -> None:
-        """Do the work on a loop's connection, or wait for the loop that is doing it.
+        """Open the loop's connection and call the given function, or wait for the call that another loop has begun.
 
         The waiting loops share its error. If each tried in turn, each would wait out its own silent connection.
         """

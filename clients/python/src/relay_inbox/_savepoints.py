@@ -41,7 +41,11 @@ class Savepoints:
         return None
 
     def note_statement(self) -> None:
-        """Mark the open savepoints of other senders as shared, after any successful statement, such as a COPY."""
+        """Mark as shared each open savepoint that another sender (an ORM session, or the handler itself) has set, so
+        that a rollback to it fails the attempt.
+
+        It is called after any successful statement, such as a COPY.
+        """
         for savepoint in self._open:
             if savepoint.sender is not sender.get():
                 savepoint.shared = True

@@ -10,12 +10,16 @@ _CANCEL_AGAIN_SECONDS = 1
 
 
 async def run_all(works: Iterable[_Work]) -> None:
-    """Run the works concurrently until all have ended. The first error ends the others, and is raised."""
+    """Run the coroutines concurrently until all have returned, or until the first error, which cancels the others and
+    is raised.
+    """
     await _run(works, asyncio.FIRST_EXCEPTION)
 
 
 async def run_until(stop: asyncio.Event, work: _Work) -> None:
-    """Wait for the work, or cancel it at the stop."""
+    """Run a coroutine until it ends or `stop` is set, which cancels it, and return None in both cases, or raise the
+    coroutine's error.
+    """
     await _run([work, stop.wait()], asyncio.FIRST_COMPLETED)
 
 

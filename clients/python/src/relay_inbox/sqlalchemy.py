@@ -26,10 +26,11 @@ _inner_turn: ContextVar[asyncio.Lock] = ContextVar("turn")
 
 @asynccontextmanager
 async def session_on(tx: AsyncConnection[Any]) -> AsyncIterator[AsyncSession]:
-    """Open a session whose statements run in tx. It commits at the end of the block, or rolls back at an error.
+    """Open an AsyncSession of SQLAlchemy whose statements run in tx, the handler's transaction.
 
-    Its transactions are savepoints, and the sessions of concurrent tasks take turns. The attempt fails if a session
-    stays open, or rolls back a statement from outside it. Objects keep their attributes after a commit.
+    It commits at the end of the block, or rolls back at an error. Its transactions are savepoints, and the sessions of
+    concurrent tasks take turns. The attempt fails if a session stays open, or rolls back a statement from outside it.
+    Objects keep their attributes after a commit.
 
     session.bind is a connection. A second session on it shares this one's transaction, and no check notices if one
     undoes the other's writes. Call session_on(tx) again instead.
