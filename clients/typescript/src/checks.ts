@@ -96,7 +96,8 @@ export class Checks {
   }
 
   /**
-   * Creates a JetStream consumer if it is missing, checks its settings, and records its filter in inbox_consumers.
+   * Creates a JetStream consumer if it is missing, checks its settings, records its filter in inbox_consumers, and
+   * registers a service without acks in inbox_horizons.
    *
    * A fetch from a deleted consumer can look as if there were no message.
    */

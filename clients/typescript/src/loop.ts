@@ -156,9 +156,9 @@ export class Loop {
   }
 
   /**
-   * Makes an attempt at a fetched event without queueing it, and then acks or naks it.
+   * Makes an attempt at a fetched event and acks or naks it, or adds it to its aggregate's queue if there is one.
    *
-   * If its aggregate has a queue, the event joins that instead. Without concurrency, no event begins a queue.
+   * Without concurrency, no event begins a queue.
    */
   async #handleAtOnce(delivery: Delivery): Promise<void> {
     const { event, attempt } = delivery;

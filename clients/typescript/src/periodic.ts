@@ -23,7 +23,7 @@ export class Periodic {
   }
 
   /**
-   * Opens the loop's connection and calls the given function, or waits for the call that another loop has begun.
+   * Connects the loop, and then either calls the given function or waits for the call that another loop has begun.
    *
    * The waiting loops share its error. If each tried in turn, each would wait out its own silent connection.
    */

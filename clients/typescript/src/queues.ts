@@ -177,7 +177,7 @@ export class Queues {
   }
 
   /**
-   * Runs the search of all queues once as a trial, if this replica uses queues, and takes no row.
+   * Searches and counts the queues once, if this replica uses them, but takes no row.
    *
    * The search writes nothing.
    */

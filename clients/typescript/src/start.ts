@@ -64,7 +64,7 @@ export class Start {
   }
 
   /**
-   * Returns the reason why an event is too old for the service, or nothing if it is to be handled.
+   * Returns the reason why an event precedes the service's start, or nothing if it is to be handled.
    *
    * The time of the commit decides, because a repair stores old events with new times.
    */

@@ -81,7 +81,8 @@ class Checks:
         await self._retries.serve(inbox)
 
     async def _check_consumer(self, db: Database, consumer: Consumer) -> None:
-        """Create a JetStream consumer if it is missing, check its settings, and record its filter in inbox_consumers.
+        """Create a JetStream consumer if it is missing, check its settings, record its filter in inbox_consumers, and
+        register a service without acks in inbox_horizons.
 
         A fetch from a deleted consumer can look as if there were no message.
         """

@@ -29,7 +29,7 @@ class Periodic:
         return self._running is not None and not self._running.done()
 
     async def run(self, db: Database, work: Callable[[], Awaitable[None]]) -> None:
-        """Open the loop's connection and call the given function, or wait for the call that another loop has begun.
+        """Connect the loop, and then either call the given function or wait for the call that another loop has begun.
 
         The waiting loops share its error. If each tried in turn, each would wait out its own silent connection.
         """

@@ -160,7 +160,7 @@ class Queues:
         self._must_search = True
 
     async def rehearse(self) -> None:
-        """Run the search of all queues once as a trial, if this replica uses queues, and take no row.
+        """Search and count the queues once, if this replica uses them, but take no row.
 
         The search writes nothing.
         """

@@ -67,7 +67,7 @@ class Start:
         return given.isoformat() if given > self._recorded else self._text
 
     async def excludes(self, delivery: Delivery) -> Exclusion | None:
-        """Return the reason why an event is too old for the service, or None if it is to be handled.
+        """Return the reason why an event precedes the service's start, or None if it is to be handled.
 
         The time of the commit decides, because a repair stores old events with new times.
         """
