@@ -97,7 +97,7 @@ export class Checks {
 
   /**
    * Creates a JetStream consumer if it is missing, checks its settings, records its filter in inbox_consumers, and
-   * registers a service without acks in inbox_horizons.
+   * registers the service in inbox_horizons if it has neither acks nor ids.
    *
    * A fetch from a deleted consumer can look as if there were no message.
    */

@@ -82,7 +82,7 @@ class Checks:
 
     async def _check_consumer(self, db: Database, consumer: Consumer) -> None:
         """Create a JetStream consumer if it is missing, check its settings, record its filter in inbox_consumers, and
-        register a service without acks in inbox_horizons.
+        register the service in inbox_horizons if it has neither acks nor ids.
 
         A fetch from a deleted consumer can look as if there were no message.
         """

@@ -134,7 +134,7 @@ class Loop:
         await self._hold(delivery)
 
     async def _handle_at_once(self, delivery: Delivery) -> None:
-        """Make an attempt at a fetched event and ack or nak it, or raise OutOfTurnError if its aggregate has a queue."""
+        """Attempt a fetched event and ack or nak it, or raise OutOfTurnError if its aggregate has a queue."""
         event = delivery.event
         if await delivery.keep_during(self._inbox.settle(event, delivery.attempt, self._queues.turn_of(event))):
             await delivery.ack()
