@@ -207,11 +207,8 @@ func (s *stream) settle() {
 // wait waits until the piece may be delivered. It returns false if the connection has ended meanwhile.
 func (s *stream) wait(p piece) bool {
 	if d := time.Until(p.due); d > 0 {
-		timer := time.NewTimer(d)
-		defer timer.Stop()
-		select {
-		case <-timer.C:
-		case <-s.conn.ctx.Done():
+		if err := waitOutDelay(s.conn.ctx, d); err != nil {
+			s.conn.reset() // the connection has ended, or else the timer has failed and the peers must not hang
 			return false
 		}
 	}

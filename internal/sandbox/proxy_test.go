@@ -14,7 +14,7 @@ import (
 )
 
 // echo is a server that answers every byte with the same, after a greeting.
-func echo(t *testing.T, greeting string) (addr string) {
+func echo(t testing.TB, greeting string) (addr string) {
 	t.Helper()
 	var lc net.ListenConfig
 	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -42,7 +42,7 @@ func echo(t *testing.T, greeting string) (addr string) {
 	return l.Addr().String()
 }
 
-func startProxy(t *testing.T, target string) *sandbox.Proxy {
+func startProxy(t testing.TB, target string) *sandbox.Proxy {
 	t.Helper()
 	p, err := sandbox.StartProxy(t.Context(), target)
 	if err != nil {
@@ -56,7 +56,7 @@ func startProxy(t *testing.T, target string) *sandbox.Proxy {
 	return p
 }
 
-func dial(t *testing.T, addr string) (*net.TCPConn, error) {
+func dial(t testing.TB, addr string) (*net.TCPConn, error) {
 	t.Helper()
 	var d net.Dialer
 	conn, err := d.DialContext(t.Context(), "tcp", addr)
@@ -67,7 +67,7 @@ func dial(t *testing.T, addr string) (*net.TCPConn, error) {
 	return conn.(*net.TCPConn), nil
 }
 
-func mustDial(t *testing.T, addr string) *net.TCPConn {
+func mustDial(t testing.TB, addr string) *net.TCPConn {
 	t.Helper()
 	conn, err := dial(t, addr)
 	if err != nil {
@@ -76,14 +76,14 @@ func mustDial(t *testing.T, addr string) *net.TCPConn {
 	return conn
 }
 
-func send(t *testing.T, conn net.Conn, text string) {
+func send(t testing.TB, conn net.Conn, text string) {
 	t.Helper()
 	if _, err := io.WriteString(conn, text); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func expect(t *testing.T, conn net.Conn, want string) {
+func expect(t testing.TB, conn net.Conn, want string) {
 	t.Helper()
 	_ = conn.SetReadDeadline(time.Now().Add(limit))
 	buf := make([]byte, len(want))
@@ -204,6 +204,21 @@ func TestProxyDelay(t *testing.T) {
 	p.Delay(0)
 	send(t, conn, "b")
 	expect(t, conn, "b")
+}
+
+// BenchmarkProxyDelay times a round trip without a delay, and with the one that the consumers' benchmarks add.
+func BenchmarkProxyDelay(b *testing.B) {
+	for _, added := range []time.Duration{0, time.Millisecond} {
+		b.Run(added.String(), func(b *testing.B) {
+			p := startProxy(b, echo(b, ""))
+			conn := mustDial(b, p.Addr())
+			p.Delay(added / 2)
+			for b.Loop() {
+				send(b, conn, "a")
+				expect(b, conn, "a")
+			}
+		})
+	}
 }
 
 func TestProxyPassesOnAHalfClose(t *testing.T) {
