@@ -89,6 +89,12 @@ func runSuite(t *testing.T, service program) {
 		sandbox.Full(t)
 		runCases(t, service, 1, inPartitions(effectCases(), guardCases(), retryCases(), runtimeCases()))
 	})
+	t.Run("long checks", func(t *testing.T) {
+		t.Parallel()
+		sandbox.Full(t)
+		runCases(t, service, 1, cases{"slow checks": eventBetweenSlowChecks},
+			inPartitions(cases{"connections break": connectionsBreakDuringARetry}))
+	})
 }
 
 type cases = map[string]func(*site)
