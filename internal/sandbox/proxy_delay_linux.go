@@ -18,7 +18,7 @@ func waitOutDelay(ctx context.Context, d time.Duration) error {
 		return os.NewSyscallError("timerfd_create", err)
 	}
 	timer := os.NewFile(uintptr(fd), "timerfd")
-	defer timer.Close()
+	defer func() { _ = timer.Close() }()
 
 	expiry := unix.ItimerSpec{Value: unix.NsecToTimespec(d.Nanoseconds())}
 	if err := unix.TimerfdSettime(fd, 0, &expiry, nil); err != nil {
