@@ -120,7 +120,7 @@ func (o *operator) lostStreamAfterAMigration() {
 
 	_, err := o.JS.CreateStream(o.T.Context(), config)
 	o.Must(err)
-	o.paste(o.command(o.steps("maintenance.md", "Move the stream"), "relay repair") + " --yes")
+	o.paste(o.command(o.steps("maintenance.md", "Recreate a lost stream"), "relay repair") + " --yes")
 	o.Run()
 	o.add(withBothHandlers)
 	o.owe(placed, 2)

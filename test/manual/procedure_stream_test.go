@@ -83,7 +83,7 @@ func (p *production) losesStream() {
 	p.must(p.js.DeleteStream(p.t.Context(), before.Name))
 	p.more(20)
 
-	p.open("maintenance.md", "Move the stream")
+	p.open("maintenance.md", "Recreate a lost stream")
 	_, status := p.run(p.quoted("relay status"))
 	create := regexp.MustCompile(p.quoted("relay setup") + ".*").FindString(status)
 	p.succeeds(create + ` --nats-url "$ADMIN_NATS_URL"`)
