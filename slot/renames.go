@@ -131,9 +131,16 @@ func (r renames) formerNames() []outbox.Table {
 	return slices.SortedFunc(maps.Keys(r), compareNames)
 }
 
-// fix returns the steps that give the relays the new names of their tables.
+// fix returns the steps that give the relays the new names of their tables, in place of the former ones.
 func (r renames) fix(cfg Config) string {
 	cfg.Tables = slices.DeleteFunc(slices.Clone(cfg.Tables), func(t outbox.Table) bool { return len(r[t]) > 0 })
+	return r.addNewNames(cfg) + "\n" +
+		"then start the relays, with the new name wherever --table or RELAY_TABLE has the former one"
+}
+
+// addNewNames returns the command that stores the tables of cfg together with the new names.
+func (r renames) addNewNames(cfg Config) string {
+	cfg.Tables = slices.Clone(cfg.Tables)
 	var placeholders string
 	for _, former := range r.formerNames() {
 		if names := r[former]; len(names) == 1 {
@@ -146,8 +153,7 @@ func (r renames) fix(cfg Config) string {
 	if cfg.TableNames() == outbox.DefaultTable { // Command omits that name, and the stored one would stay
 		command += " --table " + quote.Shell(outbox.DefaultTable)
 	}
-	return command + placeholders + " --change-setup\n" +
-		"then start the relays, with the new name wherever --table or RELAY_TABLE has the former one"
+	return command + placeholders + " --change-setup"
 }
 
 func compareNames(a, b outbox.Table) int { return strings.Compare(a.String(), b.String()) }
@@ -162,19 +168,27 @@ func (r renames) failure(cfg Config) *finding.Error {
 	}
 }
 
-// JudgeRenames fails if a table of cfg was renamed. It is for a caller that is about to create the missing tables: a new
-// table would take over the record of the former name, and the renamed one would then join anew, with its pending rows
-// as pre-existing ones. So the fix also says how to get a new table on purpose.
-func (s State) JudgeRenames(cfg Config) finding.List {
+// JudgeRenames reports each renamed table whose former name cfg has, for a caller that is about to create the missing
+// tables. It fails if a view has taken that name, and otherwise warns.
+//
+// A job may have set the table aside on purpose, and its writers then need the new one. If they have followed the
+// renamed table instead, a relay stops at the first row under the new name.
+func (s State) JudgeRenames(cfg Config) (l finding.List) {
 	renamed := s.newNames(cfg)
-	if len(renamed) == 0 {
-		return nil
+	for tableCfg, one := range s.Each(cfg) {
+		former := tableCfg.Table
+		isNamed := slices.Contains(cfg.Tables, former) // no table is created for a pattern
+		if !isNamed || len(renamed[former]) == 0 {
+			continue
+		}
+		text := fmt.Sprintf("table %s was renamed to %s", former, renamed.describe(former))
+		if one.Table != nil {
+			l.Add(finding.Fail, "table", finding.TableMissing, renamed.fix(cfg), "%s", text)
+			continue
+		}
+		fix := "if the application writes to the renamed table, give the set-up and the relays both names:\n" +
+			renamed.addNewNames(cfg)
+		l.Add(finding.Warn, "table", finding.TableMissing, fix, "%s", text)
 	}
-	former := renamed.formerNames()[0]
-	fix := renamed.fix(cfg) + "\n" +
-		"or, if the application has left that table for good, create an empty one, and then repeat this command:\n" +
-		"relay outbox create --table " + quote.Shell(former.String())
-	j := newJudge(s, cfg)
-	j.Add(finding.Fail, "table", finding.TableMissing, fix, "table %s%s was renamed to %s", former, j.on, renamed.describe(former))
-	return j.List
+	return l
 }

@@ -16,10 +16,10 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// checkTables is the step of Setup that checks the tables before anything is created. It refuses a server in recovery,
-// the former name of a renamed table, and tables whose columns do not fit the layout, and logs doctor's other warnings
-// about the rows. Supervisors repeat setup at each start, so it skips the columns and rows of an established slot's
-// tables, unless the set-up is to change.
+// checkTables is the step of Setup that checks the tables before anything is created. It refuses a server in recovery
+// and tables whose columns do not fit the layout, and logs renamed tables and doctor's other warnings about the rows.
+// Supervisors repeat setup at each start, so it skips the columns and rows of an established slot's tables, unless the
+// set-up is to change.
 func (p Pipeline) checkTables(ctx context.Context) error {
 	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		state, err := slot.Inspect(ctx, conn, p.Slot)
@@ -29,7 +29,7 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 		if state.InRecovery { // its slot would seem to be lost
 			return state.JudgeServer().Err()
 		}
-		if err := state.JudgeRenames(p.Slot).Err(); err != nil {
+		if err := p.checkRenames(state); err != nil {
 			return err
 		}
 		seen := servers.WithoutStream(state)
@@ -58,6 +58,18 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 		}
 		return nil
 	})
+}
+
+// checkRenames logs each renamed table in whose place Setup will create an empty one, or fails if a view has that place.
+func (p Pipeline) checkRenames(state slot.State) error {
+	findings := state.JudgeRenames(p.Slot)
+	if err := findings.Err(); err != nil {
+		return err
+	}
+	for _, f := range findings {
+		p.Log.Warn("setup is about to create an empty table under a former name", "code", f.Code, "reason", f.Text, "fix", f.Fix)
+	}
+	return nil
 }
 
 // adviseAge adds a fix to retention.ErrNoCreatedAt: the flag or the statement that lets retention tell the age of rows.

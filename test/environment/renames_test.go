@@ -117,7 +117,7 @@ func TestPendingRowsUnderAFormerName(t *testing.T) {
 }
 
 // A supervisor repeats setup at each deployment, also at one that has renamed the table and not the setting.
-func TestSetupUnderAFormerNameCreatesNothing(t *testing.T) {
+func TestSetupUnderAFormerNameLosesNothing(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	s := fixture.NewScene(t, harness.Config{})
@@ -127,24 +127,34 @@ func TestSetupUnderAFormerNameCreatesNothing(t *testing.T) {
 	s.Exec(`ALTER TABLE outbox RENAME TO events`)
 	s.WriteTo("events", "a", 2)
 
-	for _, command := range [][]string{{"setup"}, {"setup", "--change-setup"}} {
-		code, _, refusal := s.Do(command...)
-		if created := s.Text(`SELECT (to_regclass('outbox') IS NOT NULL)::text`); code != 1 || created != "false" {
-			t.Fatalf("%q exits with %d; table created: %s\n%s", command, code, created, refusal)
-		}
-		harness.Says(t, "setup", refusal, "was renamed to public.events", "--table public.events --change-setup")
-	}
+	_, _, warning := s.Do("setup")
+	harness.Says(t, "setup", warning, "was renamed to public.events", "--table public.outbox --table public.events --change-setup")
+	harness.Exits(t, s.Start(), 6, "also serves public.events")
 
-	s.Table = "public.events"
-	s.MustDo("setup", "--change-setup")
-	s.Run()
+	s.MustDo("setup", "--table=public.events", "--change-setup")
+	s.Run("--table=public.events")
 	s.ExpectIDs(fixture.EventIDs(1, 7))
 	s.WaitRecorded()
-	s.MustDo("verify")
+	s.MustDo("verify", "--table=public.events")
 }
 
-// A team sets its table aside for an empty one, by the steps that setup prints. Later it renames the new one, too, and
-// the record then has two tables under the former name.
+// A view has the former name, for the writers that still use it. So setup cannot create a table, and gives the new name.
+func TestSetupBesideAViewOfTheFormerName(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := fixture.NewScene(t, harness.Config{})
+	s.Deliver(1)
+	s.Stop()
+	s.Exec(`ALTER TABLE outbox RENAME TO events; CREATE VIEW outbox AS TABLE events`)
+	code, _, refusal := s.Do("setup")
+	if code != 1 || strings.Contains(refusal, "empty table") {
+		t.Errorf("setup exits with %d:\n%s", code, refusal)
+	}
+	harness.Says(t, "setup", refusal, "was renamed to public.events", s.Publication+" --table public.events --change-setup")
+}
+
+// A job sets the table aside, and lets setup create the next one. Later the team renames the new one, too, and the
+// record then has two tables under the former name.
 func TestTableSetAsideOnPurpose(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -153,9 +163,6 @@ func TestTableSetAsideOnPurpose(t *testing.T) {
 	s.Stop()
 	s.Write(2)
 	s.Exec(`ALTER TABLE outbox RENAME TO outbox_old`)
-	_, _, refusal := s.Do("setup")
-	harness.Says(t, "setup", refusal, "relay outbox create", "--table public.outbox")
-	s.MustDo(slices.Concat([]string{"outbox", "create"}, s.Args("setup")[1:])...) // the printed line has all flags of setup
 	s.MustDo("setup")
 	s.Deliver(1)
 	s.ExpectIDs(fixture.EventIDs(1, 6))
@@ -165,7 +172,7 @@ func TestTableSetAsideOnPurpose(t *testing.T) {
 
 	s.Exec(`ALTER TABLE outbox RENAME TO events`)
 	s.WriteTo("events", "a", 2)
-	for _, command := range []string{"setup", "status", "doctor"} {
+	for _, command := range []string{"status", "doctor"} {
 		_, out, errs := s.Do(command, "--json")
 		harness.Says(t, command, out+errs, "was renamed to one of public.outbox_old, public.events", "--table NEW_NAME --change-setup")
 	}
