@@ -172,7 +172,7 @@ func (r renames) failure(cfg Config) *finding.Error {
 // tables. It fails if a view has taken that name, and otherwise warns.
 //
 // A job may have set the table aside on purpose, and its writers then need the new one. If they have followed the
-// renamed table instead, a relay stops at the first row under the new name.
+// renamed table instead, a relay whose tables lack the new name stops at the first row under it.
 func (s State) JudgeRenames(cfg Config) (l finding.List) {
 	renamed := s.newNames(cfg)
 	for tableCfg, one := range s.Each(cfg) {

@@ -60,7 +60,7 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 	})
 }
 
-// checkRenames logs each renamed table in whose place Setup will create an empty one, or fails if a view has that place.
+// checkRenames logs each renamed table in whose place Setup will create an empty one, or fails if a view is there.
 func (p Pipeline) checkRenames(state slot.State) error {
 	findings := state.JudgeRenames(p.Slot)
 	if err := findings.Err(); err != nil {

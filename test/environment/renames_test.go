@@ -138,7 +138,7 @@ func TestSetupUnderAFormerNameLosesNothing(t *testing.T) {
 	s.MustDo("verify", "--table=public.events")
 }
 
-// A view has the former name, for the writers that still use it. So setup cannot create a table, and gives the new name.
+// A view has the former name, for the writers that still use it. So setup refuses, and gives the new name.
 func TestSetupBesideAViewOfTheFormerName(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
