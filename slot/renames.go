@@ -134,13 +134,6 @@ func (r renames) formerNames() []outbox.Table {
 // fix returns the steps that give the relays the new names of their tables, in place of the former ones.
 func (r renames) fix(cfg Config) string {
 	cfg.Tables = slices.DeleteFunc(slices.Clone(cfg.Tables), func(t outbox.Table) bool { return len(r[t]) > 0 })
-	return r.addNewNames(cfg) + "\n" +
-		"then start the relays, with the new name wherever --table or RELAY_TABLE has the former one"
-}
-
-// addNewNames returns the command that stores the tables of cfg together with the new names.
-func (r renames) addNewNames(cfg Config) string {
-	cfg.Tables = slices.Clone(cfg.Tables)
 	var placeholders string
 	for _, former := range r.formerNames() {
 		if names := r[former]; len(names) == 1 {
@@ -153,7 +146,8 @@ func (r renames) addNewNames(cfg Config) string {
 	if cfg.TableNames() == outbox.DefaultTable { // Command omits that name, and the stored one would stay
 		command += " --table " + quote.Shell(outbox.DefaultTable)
 	}
-	return command + placeholders + " --change-setup"
+	return command + placeholders + " --change-setup\n" +
+		"then start the relays, with the new name wherever --table or RELAY_TABLE has the former one"
 }
 
 func compareNames(a, b outbox.Table) int { return strings.Compare(a.String(), b.String()) }
@@ -172,7 +166,7 @@ func (r renames) failure(cfg Config) *finding.Error {
 // tables. It fails if a view has taken that name, and otherwise warns.
 //
 // A job may have set the table aside on purpose, and its writers then need the new one. If they have followed the
-// renamed table instead, a relay whose tables lack the new name stops at the first row under it.
+// renamed table instead, a relay whose --table lacks the new name stops at the first row under it.
 func (s State) JudgeRenames(cfg Config) (l finding.List) {
 	renamed := s.newNames(cfg)
 	for tableCfg, one := range s.Each(cfg) {
@@ -186,8 +180,7 @@ func (s State) JudgeRenames(cfg Config) (l finding.List) {
 			l.Add(finding.Fail, "table", finding.TableMissing, renamed.fix(cfg), "%s", text)
 			continue
 		}
-		fix := "if the application writes to the renamed table, give the set-up and the relays both names:\n" +
-			renamed.addNewNames(cfg)
+		fix := "if the application writes to the renamed table:\n" + renamed.fix(cfg)
 		l.Add(finding.Warn, "table", finding.TableMissing, fix, "%s", text)
 	}
 	return l

@@ -60,14 +60,15 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 	})
 }
 
-// checkRenames logs each renamed table in whose place Setup will create an empty one, or fails if a view is there.
+// checkRenames logs each renamed table in whose place Setup will try to create an empty one, or fails if a view is
+// there.
 func (p Pipeline) checkRenames(state slot.State) error {
 	findings := state.JudgeRenames(p.Slot)
 	if err := findings.Err(); err != nil {
 		return err
 	}
 	for _, f := range findings {
-		p.Log.Warn("setup is about to create an empty table under a former name", "code", f.Code, "reason", f.Text, "fix", f.Fix)
+		p.Log.Warn("setup will try to create an empty table under a former name", "code", f.Code, "reason", f.Text, "fix", f.Fix)
 	}
 	return nil
 }

@@ -116,26 +116,54 @@ func TestPendingRowsUnderAFormerName(t *testing.T) {
 	}
 }
 
-// A supervisor repeats setup at each deployment, also at one that has renamed the table and not the setting.
+// A supervisor repeats setup at each deployment, also at one that has renamed the table and not the setting. The
+// advice must also suit a table with serial ids, which cannot share a relay with the empty one.
 func TestSetupUnderAFormerNameLosesNothing(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	s := fixture.NewScene(t, harness.Config{})
-	s.Deliver(3)
-	s.Stop()
-	s.Write(2)
+	for name, id := range map[string]string{"UUIDs": "uuid DEFAULT gen_random_uuid()", "serial ids": "bigserial"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			table := `CREATE TABLE outbox (id ` + id + ` PRIMARY KEY, topic text, payload jsonb)`
+			s := fixture.NewScene(t, harness.Config{DDL: []string{table}})
+			s.Exec(`INSERT INTO outbox (topic, payload) VALUES ('a', '1')`)
+			s.Exec(`ALTER TABLE outbox RENAME TO events`)
+			s.Exec(`INSERT INTO events (topic, payload) VALUES ('a', '2')`)
+
+			_, _, warning := s.Do("setup")
+			harness.Says(t, "setup", warning, "was renamed to public.events", s.Publication+" --table public.events --change-setup")
+			harness.Exits(t, s.Start(), 6, "also serves public.events")
+
+			s.Table = "public.events"
+			s.MustDo("setup", "--change-setup")
+			harness.Exits(t, s.Start(), 6, "also serves public.outbox", "relay slot release --relation public.outbox")
+			s.MustDo("slot", "release", "--relation", "public.outbox")
+			s.Run()
+			s.ExpectIDs(strings.Fields(s.Text(`SELECT string_agg(id::text, ' ' ORDER BY payload) FROM events`)))
+			s.WaitRecorded()
+			s.MustDo("verify")
+			s.MustDo("status")
+		})
+	}
+}
+
+// Setup cannot create a table with a team's own columns, so only the new name helps.
+func TestSetupUnderTheFormerNameOfAnOwnTable(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := fixture.NewScene(t, harness.Config{
+		DDL:   []string{`CREATE TABLE outbox (id uuid PRIMARY KEY, topic text, body jsonb)`},
+		Flags: []string{"--column=payload=body"},
+	})
 	s.Exec(`ALTER TABLE outbox RENAME TO events`)
-	s.WriteTo("events", "a", 2)
+	code, _, refusal := s.Do("setup")
+	if code != 1 {
+		t.Errorf("setup exits with %d:\n%s", code, refusal)
+	}
+	harness.Says(t, "setup", refusal, "was renamed to public.events", s.Publication+" --table public.events --change-setup")
 
-	_, _, warning := s.Do("setup")
-	harness.Says(t, "setup", warning, "was renamed to public.events", "--table public.outbox --table public.events --change-setup")
-	harness.Exits(t, s.Start(), 6, "also serves public.events")
-
-	s.MustDo("setup", "--table=public.events", "--change-setup")
-	s.Run("--table=public.events")
-	s.ExpectIDs(fixture.EventIDs(1, 7))
-	s.WaitRecorded()
-	s.MustDo("verify", "--table=public.events")
+	s.Table = "public.events"
+	s.MustDo("setup", "--change-setup")
 }
 
 // A view has the former name, for the writers that still use it. So setup refuses, and gives the new name.
