@@ -162,6 +162,22 @@ func (r renames) failure(cfg Config) *finding.Error {
 	}
 }
 
+// adviseDrops returns a line of a fix for each source that has taken the former name of a table of the relay. A release
+// would remove that name from the record, and the renamed table's pending rows would then look like copies.
+func (s State) adviseDrops(served Relations, sources []outbox.Source) (lines []string) {
+	const advice = "or drop %s if it is empty, because its release also stops the events that %s got under that name"
+	for _, source := range sources {
+		oids := served[source.Name.String()]
+		predecessors := oids[:max(slices.Index(oids, source.OID), 0)] // its own children come after it
+		for _, t := range s.Tables {
+			if slices.Contains(predecessors, t.OID) {
+				lines = append(lines, fmt.Sprintf(advice, source.Name, t.Name))
+			}
+		}
+	}
+	return lines
+}
+
 // JudgeRenames reports each renamed table whose former name cfg has, for a caller that is about to create the missing
 // tables. It fails if a view has taken that name, and otherwise warns.
 //

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -261,9 +262,14 @@ func (s State) unlisted(cfg Config, command string, sources ...outbox.Source) er
 	}
 	whole := cfg
 	whole.Tables = slices.Concat(cfg.Tables, names)
+	steps := slices.Concat(
+		[]string{whole.Command(command)},
+		s.adviseDrops(served, sources),
+		[]string{"or, if this slot is not to deliver these events:", cfg.Command(release)},
+	)
 	return &finding.Error{
 		Code: finding.TableUnlisted, Err: &outbox.TableError{Table: names[0], Reason: "it is not in --table"},
 		Text: fmt.Sprintf("slot %q also serves %s, which --table lacks", cfg.Slot, join(names)),
-		Fix:  whole.Command(command) + "\nor, if this slot is not to deliver these events:\n" + cfg.Command(release),
+		Fix:  strings.Join(steps, "\n"),
 	}
 }

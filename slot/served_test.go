@@ -97,3 +97,23 @@ func TestOwnerRecordsJoiningTable(t *testing.T) {
 		}
 	}
 }
+
+func TestDropIsAdvisedOnlyUnderAFormerName(t *testing.T) {
+	t.Parallel()
+	const own, lacking = 1, 2
+	s := State{Tables: []Table{{Name: outbox.Table{Schema: "public", Name: "events"}, OID: own}}}
+	source := outbox.Source{Name: outbox.Table{Schema: "public", Name: "outbox"}, OID: lacking}
+	for name, c := range map[string]struct {
+		recorded []uint32
+		lines    int
+	}{
+		"it took the name of the relay's table": {[]uint32{own, lacking}, 1},
+		"it is the parent of the relay's table": {[]uint32{lacking, own}, 0},
+		"it is unrelated":                       {[]uint32{lacking}, 0},
+		"it is recorded without an OID":         {nil, 0},
+	} {
+		if got := s.adviseDrops(Relations{"public.outbox": c.recorded}, []outbox.Source{source}); len(got) != c.lines {
+			t.Errorf("%s: the advice is %q", name, got)
+		}
+	}
+}

@@ -116,28 +116,55 @@ func TestPendingRowsUnderAFormerName(t *testing.T) {
 	}
 }
 
-// A supervisor repeats setup at each deployment, also at one that has renamed the table and not the setting. The
-// advice must also suit a table with serial ids, which cannot share a relay with the empty one.
+// A supervisor repeats setup at each deployment, also at one that has renamed the table and not the setting.
 func TestSetupUnderAFormerNameLosesNothing(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	for name, id := range map[string]string{"UUIDs": "uuid DEFAULT gen_random_uuid()", "serial ids": "bigserial"} {
+	s := fixture.NewScene(t, harness.Config{})
+	s.Deliver(3)
+	s.Stop()
+	s.Write(2)
+	s.Exec(`ALTER TABLE outbox RENAME TO events`)
+	s.WriteTo("events", "a", 2)
+
+	s.MustDo("setup")
+	s.Write(1) // by a writer that has not followed
+	harness.Exits(t, s.Start(), 6, "also serves public.events", "--table public.outbox --table public.events")
+
+	s.MustDo("setup", "--table=public.events", "--change-setup")
+	s.Run("--table=public.events")
+	s.ExpectIDs(fixture.EventIDs(1, 8))
+	s.WaitRecorded()
+	s.MustDo("verify", "--table=public.events")
+}
+
+// The steps of tables.md after a job has created a table under the former name, while events are pending under both
+// names. A table with serial ids cannot share a relay with the new one.
+func TestDropTheTableUnderAFormerName(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const uuids = "uuid DEFAULT gen_random_uuid()"
+	for name, c := range map[string]struct{ job, id string }{
+		"setup":         {"setup", uuids},
+		"serial ids":    {"setup", "bigserial"},
+		"outbox create": {"outbox create", uuids},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			table := `CREATE TABLE outbox (id ` + id + ` PRIMARY KEY, topic text, payload jsonb)`
+			table := `CREATE TABLE outbox (id ` + c.id + ` PRIMARY KEY, topic text, payload jsonb)`
 			s := fixture.NewScene(t, harness.Config{DDL: []string{table}})
 			s.Exec(`INSERT INTO outbox (topic, payload) VALUES ('a', '1')`)
 			s.Exec(`ALTER TABLE outbox RENAME TO events`)
 			s.Exec(`INSERT INTO events (topic, payload) VALUES ('a', '2')`)
-
-			_, _, warning := s.Do("setup")
-			harness.Says(t, "setup", warning, "was renamed to public.events", s.Publication+" --table public.events --change-setup")
-			harness.Exits(t, s.Start(), 6, "also serves public.events")
+			_, _, warning := s.Do(strings.Fields(c.job)...)
 
 			s.Table = "public.events"
 			s.MustDo("setup", "--change-setup")
-			harness.Exits(t, s.Start(), 6, "also serves public.outbox", "relay slot release --relation public.outbox")
-			s.MustDo("slot", "release", "--relation", "public.outbox")
+			if c.job == "setup" { // only setup warns, and publishes its table
+				harness.Says(t, "setup", warning, "was renamed to public.events", s.Publication+" --table public.events --change-setup")
+				harness.Exits(t, s.Start(), 6, "also serves public.outbox", "drop public.outbox if it is empty")
+			}
+			s.Exec(`DROP TABLE outbox`)
 			s.Run()
 			s.ExpectIDs(strings.Fields(s.Text(`SELECT string_agg(id::text, ' ' ORDER BY payload) FROM events`)))
 			s.WaitRecorded()
@@ -155,15 +182,18 @@ func TestSetupUnderTheFormerNameOfAnOwnTable(t *testing.T) {
 		DDL:   []string{`CREATE TABLE outbox (id uuid PRIMARY KEY, topic text, body jsonb)`},
 		Flags: []string{"--column=payload=body"},
 	})
+	s.Exec(`INSERT INTO outbox VALUES ($1, 'a', '{}')`, fixture.EventID(1))
 	s.Exec(`ALTER TABLE outbox RENAME TO events`)
 	code, _, refusal := s.Do("setup")
 	if code != 1 {
 		t.Errorf("setup exits with %d:\n%s", code, refusal)
 	}
-	harness.Says(t, "setup", refusal, "was renamed to public.events", s.Publication+" --table public.events --change-setup")
+	harness.Says(t, "setup", refusal, "creates no tables with other columns", s.Publication+" --table public.events --change-setup")
 
 	s.Table = "public.events"
 	s.MustDo("setup", "--change-setup")
+	s.Run()
+	s.ExpectIDs(fixture.EventIDs(1, 1))
 }
 
 // A view has the former name, for the writers that still use it. So setup refuses, and gives the new name.
