@@ -165,7 +165,7 @@ func (r renames) failure(cfg Config) *finding.Error {
 // adviseDrops returns a line of a fix for each source that has taken the former name of a table of the relay. A release
 // would remove that name from the record, and the renamed table's pending rows would then look like copies.
 func (s State) adviseDrops(served Relations, sources []outbox.Source) (lines []string) {
-	const advice = "or drop %s if it is empty, because its release also stops the events that %s got under that name"
+	const advice = "or drop %s if the application has never used it; releasing it would block the pending events that %s got under that name"
 	for _, source := range sources {
 		oids := served[source.Name.String()]
 		predecessors := oids[:max(slices.Index(oids, source.OID), 0)] // its own children come after it
@@ -196,7 +196,8 @@ func (s State) JudgeRenames(cfg Config) (l finding.List) {
 			l.Add(finding.Fail, "table", finding.TableMissing, renamed.fix(cfg), "%s", text)
 			continue
 		}
-		fix := "if the application writes to the renamed table:\n" + renamed.fix(cfg)
+		fix := "if the application writes only to the renamed table, store its name, and then drop any empty table that setup has created:\n" +
+			renamed.fix(cfg)
 		l.Add(finding.Warn, "table", finding.TableMissing, fix, "%s", text)
 	}
 	return l
