@@ -196,9 +196,8 @@ func (s State) JudgeRenames(cfg Config) (l finding.List) {
 			l.Add(finding.Fail, "table", finding.TableMissing, renamed.fix(cfg), "%s", text)
 			continue
 		}
-		fix := "if the application writes only to the renamed table, store its name, and then drop any empty table that setup has created:\n" +
-			renamed.fix(cfg)
-		l.Add(finding.Warn, "table", finding.TableMissing, fix, "%s", text)
+		const advice = "if the application writes only to the renamed table, store its name, and then drop the new %s, if setup has created it:\n%s"
+		l.Add(finding.Warn, "table", finding.TableMissing, fmt.Sprintf(advice, former, renamed.fix(cfg)), "%s", text)
 	}
 	return l
 }

@@ -161,7 +161,7 @@ func TestDropTheTableUnderAFormerName(t *testing.T) {
 			s.Table = "public.events"
 			s.MustDo("setup", "--change-setup")
 			if c.job == "setup" { // only setup warns, and publishes its table
-				harness.Says(t, "setup", warning, "then drop any empty table", s.Publication+" --table public.events --change-setup")
+				harness.Says(t, "setup", warning, "then drop the new public.outbox", s.Publication+" --table public.events --change-setup")
 				harness.Exits(t, s.Start(), 6, "also serves public.outbox", "drop public.outbox if the application has never used it")
 			}
 			s.Exec(`DROP TABLE outbox`)
