@@ -222,7 +222,8 @@ function warningsOf(settings: ConsumerConfig, stream: string, durable: Durable):
     const command = ["nats", "consumer", "edit", stream, durable.name, ...flags].map(shellWord).join(" ");
     warnings.push(
       `skips the events of ${lacking.join(", ")}, which its filter lacks; ` +
-        `follow ${MANUAL}changing-subjects.md#python-and-typescript with this command: ${command}`,
+        "if that is intended, or you are removing the subject, change the handlers instead; " +
+        `otherwise follow ${MANUAL}changing-subjects.md#python-and-typescript with this command: ${command}`,
     );
   }
   if (settings.max_ack_pending !== 1) warnings.push("keeps no order, because its max_ack_pending is not 1");

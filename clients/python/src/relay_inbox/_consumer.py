@@ -206,7 +206,8 @@ def _warnings_of(settings: Any, stream: str, durable: Durable) -> list[str]:
         command = shlex.join(["nats", "consumer", "edit", stream, durable.name, *flags])
         warnings.append(
             f"skips the events of {', '.join(lacking)}, which its filter lacks; "
-            f"follow {_MANUAL}changing-subjects.md#python-and-typescript with this command: {command}"
+            "if that is intended, or you are removing the subject, change the handlers instead; "
+            f"otherwise follow {_MANUAL}changing-subjects.md#python-and-typescript with this command: {command}"
         )
     if settings.get("max_ack_pending") != 1:
         warnings.append("keeps no order, because its max_ack_pending is not 1")
