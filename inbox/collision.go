@@ -22,10 +22,11 @@ type collisionError struct {
 func (e *collisionError) Error() string {
 	if e.sameSource {
 		return fmt.Sprintf("the id %q has come again with other content: retry this event if the ids have begun again, "+
-			"and discard it if its row was changed and sent again", e.id)
+			"and discard it if its row was changed and sent again; "+
+			"a retry applies such a row twice, and can come after later events", e.id)
 	}
 	return fmt.Sprintf("another source has issued the id %q for a different event: give each source a Name of its own, or ids that are UUIDs; "+
-		"a retry handles this one as an event of its own", e.id)
+		"a retry handles this one as an event of its own, possibly after later events", e.id)
 }
 
 // fingerprint is stored in processed_events as three big-endian numbers.

@@ -11,6 +11,7 @@ import (
 // errNoHandler is the failure of an event that matches no key of [Handlers]. Its text is for the dead letter, and
 // leaves the subject to the log and to inbox_dead, because relay inbox dead groups by that text.
 var errNoHandler = errors.New("no handler for the event's subject: run relay inbox retry once no older replica runs, " +
+	"though later events of its aggregate may have been handled already; " +
 	"or, if its events may be skipped for good, remove the subject from the filter with nats consumer edit " +
 	"STREAM CONSUMER, and one --filter for each subject that stays")
 

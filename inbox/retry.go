@@ -282,7 +282,8 @@ func (r *retrier) restoreRequest(ctx context.Context, id string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreTimeout)
 	defer cancel()
 	if _, err := r.updateDead(ctx, retryRestore, id); err != nil {
-		r.Log.Error("a retry was interrupted and the event stays dead: request it again", "event_id", id, "reason", err)
+		r.Log.Error("a retry was interrupted and the event stays dead: request it again; "+
+			"later events of its aggregate may have been handled already", "event_id", id, "reason", err)
 	}
 }
 

@@ -85,7 +85,8 @@ func idComesAgain(s *site) {
 	names := []string{"5 from orders@7 096415667dda5b2c", "6 from orders@7 b9de3ffb9d4b018c", "7 from orders@7 b4f5d728c46c3aa7"}
 	s.expectDead(names...)
 	s.expectRows(`SELECT reason FROM inbox_dead ORDER BY event_id LIMIT 1`, `the id "5" has come again with other content: `+
-		"retry this event if the ids have begun again, and discard it if its row was changed and sent again")
+		"retry this event if the ids have begun again, and discard it if its row was changed and sent again; "+
+		"a retry applies such a row twice, and can come after later events")
 
 	for _, name := range names {
 		s.MustDo("inbox", "discard", "--inbox-url="+s.Database, "--consumer=shipping", "--event="+name)

@@ -41,7 +41,8 @@ func twoSources(s *site) {
 	s.replica()
 	s.expectEffects("1", "2", uuid)
 	s.expectDead("1 from returns@7", "2 from returns@7")
-	harness.Says(s.T, "the reason", s.Text(`SELECT min(reason) FROM inbox_dead`), `another source has issued the id "1"`)
+	harness.Says(s.T, "the reason", s.Text(`SELECT min(reason) FROM inbox_dead`), `another source has issued the id "1"`,
+		"after later events")
 	s.expectRows(`SELECT encode(fingerprint, 'hex') FROM processed_events WHERE fingerprint IS NOT NULL AND event_id <> '2'`,
 		"b4e680f4a4dfb34be6b13927248f7b4c0006475ef64ed57a")
 

@@ -16,7 +16,7 @@ func newSubject(s *site) {
 	old := s.replica()
 	s.awaitIdle()
 	upgraded := s.replica(both)
-	s.awaitLog(upgraded, "which its filter lacks")
+	s.awaitLog(upgraded, "which its filter lacks; if that is intended, or you are removing the subject, change")
 	s.terminate(upgraded)
 	config := s.awaitIdle().Config
 	if config.FilterSubject != placed {
@@ -38,7 +38,8 @@ func newSubject(s *site) {
 	s.publish("old subject")
 	s.expectEffects("old subject")
 	s.retryAll()
-	s.expectRows(`SELECT event_id FROM inbox_dead WHERE reason LIKE 'no handler%' AND attempts = 2`, "new subject")
+	s.expectRows(`SELECT event_id FROM inbox_dead WHERE reason LIKE 'no handler%later events%' AND attempts = 2`,
+		"new subject")
 
 	s.terminate(old)
 	upgraded = s.replica(both)

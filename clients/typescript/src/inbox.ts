@@ -23,13 +23,16 @@ const DISCARD = `INSERT INTO inbox_discarded (consumer, event_id, reason)
   VALUES ($1, $2, 'it was committed before the service''s start, and a repair has sent it to a new stream')
   ON CONFLICT DO NOTHING`;
 const NO_ID = "no usable Nats-Msg-Id, or unreadable headers, so a duplicate would not be recognised";
-const NO_HANDLER = "no handler for the event's subject: run relay inbox retry once each replica has one";
+const NO_HANDLER =
+  "no handler for the event's subject: run relay inbox retry once each replica has one; " +
+  "later events of its aggregate may have been handled already";
 const collision = (id: string): string =>
   `another source has issued the id "${id}" for a different event: give each source a name of its own, ` +
-  "or ids that are UUIDs; a retry handles this one as an event of its own";
+  "or ids that are UUIDs; a retry handles this one as an event of its own, possibly after later events";
 const reissued = (id: string): string =>
   `the id "${id}" has come again with other content: retry this event if the ids have begun again, ` +
-  "and discard it if its row was changed and sent again";
+  "and discard it if its row was changed and sent again; " +
+  "a retry applies such a row twice, and can come after later events";
 
 /** Runs the handlers of events and of retried dead letters, and decides what becomes of a failure. One loop owns it. */
 export class Inbox {
