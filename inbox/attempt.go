@@ -26,6 +26,7 @@ import (
 // claimIsOwn tells this attempt's claim from that of another replica by the start of its transaction. Only a
 // repair's copy of the event that was stored after that start, or is held, can change the time meanwhile; see
 // renewalUpdate.
+// If that happens after a handler has committed and failed, the event gets no dead letter, and counts as handled.
 const claimIsOwn = `SELECT EXISTS (SELECT FROM processed_events
 	WHERE consumer = $1 AND event_id = $2 AND processed_at = $3::timestamptz)`
 

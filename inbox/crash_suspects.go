@@ -16,6 +16,7 @@ import (
 // Handovers raise the number of deliveries as well, so only a note that its writer has abandoned is evidence of a crash
 // (I19). Until then the events stay in their batch. Only the first event of each aggregate gets a note, which stands
 // for those after it: an operator can retry a note, and that must not let an event overtake another.
+// If such a retry fails, it raises the note's count as a crash does.
 const (
 	suspicious = 3 // deliveries: two of them ended without an ack
 	deadly     = 3 // ends of a process while it handled the event, which was alone each time but the first

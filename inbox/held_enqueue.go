@@ -24,6 +24,8 @@ func (heldError) Error() string { return "an earlier event of the aggregate is h
 // The conditions are about the aggregate of the row e. The indexes have only the beginning of an aggregate's id, which
 // can be of any length; aggregates that share it are held together. LIMIT keeps PostgreSQL from reading a whole table
 // for one row, and EXISTS, which it evaluates once, saves the look-ups while nothing is held.
+//
+// In SQL_ASCII that beginning is 200 bytes, and a character that is split there stalls the held events.
 const (
 	hasQueue = `EXISTS (SELECT FROM inbox_held WHERE consumer = $1)
 		AND (SELECT true FROM inbox_held h WHERE h.consumer = $1 AND h.aggregate_id = left(e.aggregate_id, 200) LIMIT 1) IS TRUE`

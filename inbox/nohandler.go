@@ -68,6 +68,9 @@ type unhandled struct {
 // observe records the present filter and position of a JetStream consumer, by which hopeless tells whether a subject is
 // new. The subjects of the first look count as abandoned: they were in the filter at this replica's start, so their
 // events wait for no newer one.
+//
+// A replica looks only at its own partitions, and only every lookEvery, so it can miss a subject that leaves and
+// returns. A waiting event meets the changed filter at its next attempt.
 func (u *unhandled) observe(info *jetstream.ConsumerInfo) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -21,7 +21,8 @@ import (
 // claimIsOwn.
 //
 // It waits for a locked claim, because the transaction that has the lock may roll back. Like claimSQL, it locks in
-// sorted order.
+// sorted order. A takeover that meets such a lock handles no event meanwhile. The statement can also deadlock with a
+// prune of the same ids, after which the loser tries again.
 const renewalUpdate = `UPDATE processed_events SET processed_at = now() WHERE consumer = $1 AND event_id = ANY (ARRAY(
 	SELECT p.event_id FROM processed_events p JOIN unnest($2::text[], $3::timestamptz[]) c (id, stored) ON c.id = p.event_id
 	WHERE p.consumer = $1 AND p.event_id = ANY ($2::text[]) AND p.processed_at < c.stored

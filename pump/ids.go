@@ -36,7 +36,8 @@ func hasSerialIDs(state slot.State, layout outbox.Layout) bool {
 }
 
 // begin starts a session from the stream's newest message, which may be nil. So a restart shows even if no relay ran at
-// its time, and one that another leader has seen does not show again.
+// its time, and one that another leader has seen does not show again. With an empty stream, it misses a restart that
+// precedes the session's first event.
 func (w *idWatch) begin(newest *stream.Message, own outbox.Origin) {
 	w.highest = 0
 	w.issued = 0

@@ -41,7 +41,8 @@ func (b *Balance) redeliver(ctx context.Context, reader *stream.Reader, db *Data
 }
 
 // copyToDead copies one message of the stream into inbox_dead, in tx, and returns the number of rows written. The
-// scan has read only the headers of the lost message, so it is read again.
+// scan has read only the headers of the lost message, so it is read again. It fails if that sequence has another
+// event by now, as it can on another replica or after the stream has gone back.
 func (b *Balance) copyToDead(
 	ctx context.Context, reader *stream.Reader, db *Database, tx pgx.Tx, lost *stream.Message,
 ) (uint64, error) {

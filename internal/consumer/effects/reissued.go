@@ -26,6 +26,9 @@ func (b *Balance) noteSource(m *stream.Message) {
 
 // countReissued corrects the counts for the events that were set aside because their ids had begun again. Their names
 // have the hash of a payload, which the scan does not read, so it has found the claims of their ids' first events.
+//
+// So a discarded one counts as handled, and a dead letter that outlasts its message counts in place of a handled
+// message. relay trace shows the record of the id's first event.
 func (b *Balance) countReissued(ctx context.Context, db *Database) error {
 	if len(b.serialOrigins) == 0 {
 		return nil

@@ -54,6 +54,10 @@ type Database struct {
 
 // Open does not connect. It adds a spare connection to db: a pool of one with the same settings. If db is no pgx pool,
 // it is its own spare. Open also warns of settings of db that can stall a consumer with so many workers.
+//
+// While the server or a pooler refuses the spare connection, no transaction of a former primary or of a frozen replica
+// is ended, and neither a heartbeat nor an expired message is recorded. Nor does an attempt count that has lost its
+// connection, so an event that always breaks its connection is tried without a limit.
 func Open(ctx context.Context, db DB, workers int, log *slog.Logger) (*Database, error) {
 	pool, ok := db.(*pgxpool.Pool)
 	if !ok {

@@ -8,6 +8,7 @@ const (
 	// durableCommit makes a transaction's commit wait for the disk, unless a later SET LOCAL overrides that. Each
 	// transaction needs it, because the sessions of a pool or a pooler can differ. It sets any other value to itself,
 	// so that a reload of the server's configuration cannot turn it off before the commit.
+	// It does not cover the recording of a service's start, or a transaction that a handler begins after its own commit.
 	durableCommit = `set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'local'), true)`
 )
 

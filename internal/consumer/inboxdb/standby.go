@@ -23,7 +23,7 @@ const (
 )
 
 // RequireStandby makes the commit of tx wait for the synchronous standbys, if the server names any. A transaction needs
-// that if it writes nothing, and an ack follows it.
+// that if it writes nothing, and an ack follows it. It costs two round trips, or one if the server names no standby.
 func RequireStandby(ctx context.Context, tx pgx.Tx) error {
 	var should bool
 	if err := tx.QueryRow(ctx, shouldWriteWAL).Scan(&should); err != nil || !should {

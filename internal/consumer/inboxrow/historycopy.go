@@ -10,7 +10,18 @@ import (
 // form of a [History]. Serve writes it in the update that widens the filter, so its last filter is the widened one.
 //
 // The copy outlasts a restore of the database, which takes the history back. It also outlasts a move of the stream,
-// which gives the consumer a new time of creation, and so ends its history.
+// which gives the consumer a new time of creation, and so ends its history. Two restarts of a single server before
+// NATS 2.14.8, or of 2.15.0, can end the history, too.
+//
+// A change has no copy if the database had no history at that time, or if an operator or a caller of inbox.Run has made
+// it and Serve has added no subject since. An earlier filter that an operator enters by hand ends the copy's effect.
+// The copy also has these limits:
+//
+//   - The added subject's messages that waited in the backlog, ahead of all messages of the earlier subjects, are
+//     delivered, but count as filtered if their effects are lost.
+//   - A message that was skipped in the milliseconds of the change counts as lost after a restore or a move.
+//   - The earlier filter is not known after a restore to before the service's first start. Nor is it after a restore
+//     to before a move of the stream or a recreation of the consumer, if a subject was added after that.
 const CopyKey = "relay.filters"
 
 // WithCopy returns the filters of the history, completed by those of the copy under [CopyKey]. present is the

@@ -148,6 +148,7 @@ func (t *table) judgeColumns(j *Judgement) {
 		case !want.fits(c):
 			j.unfit = append(j.unfit, fmt.Sprintf("its column %s has the type %s, not %s", c.Name, c.Type, want.sqlType))
 		case c.isString() && c.Type != "text" && c.Type != "character varying":
+			// With char(n), the look-ups of verify and the watcher also cannot use the key, and read the whole table.
 			j.doubts = append(j.doubts,
 				fmt.Sprintf("its column %s has the type %s, which may store or compare a value otherwise than text", c.Name, c.Type))
 		}

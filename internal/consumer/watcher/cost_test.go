@@ -54,6 +54,9 @@ func TestRowsReadDoNotFollowTheTablesSize(t *testing.T) {
 }
 
 // BenchmarkCost has the figures of docs/reference/watcher.md. Its rounds follow each other without a pause.
+//
+// Its service has no partitions. Those cost more rows if they lag by different amounts, because a block is looked up
+// again when each of them passes it. Each round also reads the whole of inbox_dead, inbox_held and inbox_expired.
 func BenchmarkCost(b *testing.B) {
 	for _, messages := range []int{200_000, 2_000_000} {
 		b.Run(fmt.Sprint(messages), func(b *testing.B) {

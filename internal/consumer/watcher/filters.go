@@ -29,6 +29,10 @@ func beginFilterWatch(f effects.Filters) filterWatch {
 
 // after returns the watch after a round has seen these filters. A service's history also has the changes between two
 // rounds, and keeps their times across a restart. Without one, only two rounds of this process can be compared.
+//
+// So without a history it misses a change that is undone between two rounds. Go's history misses one that is undone
+// within ten seconds, and a widening that a tool takes back before Serve has recorded it. While a service is stopped,
+// each restart of the watcher dates an unrecorded change anew. A wider wildcard is no narrowing.
 func (w filterWatch) after(f effects.Filters, now time.Time) filterWatch {
 	narrowed := w.narrowed.Later(inboxrow.LastNarrowing(f.Recorded))
 	narrowed = narrowed.Later(inboxrow.OverdueWidening(f.Recorded, f.Present))
