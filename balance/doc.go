@@ -95,6 +95,30 @@
 //   - The slot's record gets the new slot's consistent point before the old slot is dropped, so a crash in between leaves a
 //     slot that is known to be stale.
 //
+// # Limits of a repair
+//
+// A repair orders a transaction's rows by cmin, and where WAL replay may have erased that, by their columns and their
+// positions in the table (replayed.go). Rows that no column orders can swap places if they lie on several pages.
+// Without a real replay, that needs a first write that inserts several events. Three rare cases can also swap rows
+// without the plan noticing:
+//
+//   - An UPDATE or DELETE of a row was rolled back, which overwrites cmin. This can happen without a replay, too.
+//   - The transaction was prepared before a crash or a failover, and committed after it.
+//   - Vacuum has freed a position on a page between two inserts into that page, and no column orders the two rows. If a
+//     column does, they keep their order, but the plan does not call it exact.
+//
+// A planned event's row can vanish unreported after the last comparison of a repair that fails or is stopped. It can
+// also do so if a further attempt takes the short path, which leaves the older rows to the sweep, because the sweep
+// knows no plan.
+//
+// Without a commit time and without a created_at in a known time zone, a repair cannot tell a new row from an updated
+// one. It then counts the rows that look new among the possible duplicates.
+//
+// Under row-level security a repair recreates the slot, but compares the table only if its role is exempt.
+//
+// A repair notices a polling job whose messages lack the rows' ids only if --where selects the unsent rows, and another
+// pending row matches one of the last 100 messages in subject and payload.
+//
 // # Tests
 //
 // Most of its tests are in other packages (RELAY_TEST_RUN=long adds the slow ones):

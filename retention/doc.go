@@ -15,6 +15,14 @@
 //
 // A pass that dies leaves old rows, or a partition that is half or wholly detached. The next pass compares them again.
 //
+// # Corners
+//
+// Once in a pass, retention lists the ledger's segments, and passes the index entries of the deleted rows that wait for
+// vacuum, because a kept or backdated row can lie among them.
+//
+// An old row stays while a row with its id is undelivered. If that other row is pending and too young to be deleted,
+// the pass does not wait for it, and reports neither row as kept.
+//
 // # Tests
 //
 // Beside its own tests, these run it (RELAY_TEST_RUN=long adds the slow ones):

@@ -43,6 +43,23 @@
 // The document is in record.go, the merge of its copies in record_merge.go, and the rules in record_rules.go; these are
 // pure. record_store.go has the only write path.
 //
+// # Limits of the record
+//
+// The statistics cannot show a recreated slot on PostgreSQL 14, where they lag by half a second, on Aurora, or to a
+// role that cannot write the record. The only evidence is then relay's newest message in the stream, which fails in
+// these cases:
+//
+//   - The stream is empty, as a work queue often is, or has a subject transform.
+//   - A later message was stored, even by a relay that cannot record the gap.
+//   - A relay without --confirm-delay has read the slot to release WAL, after five minutes without NATS.
+//
+// An interval that may be lost begins at the last delivered event. It begins when relay first served the table instead
+// if relay slot create has created the new slot, or if that event has neither a receipt nor a message
+// (record_losses.go).
+//
+// A table that joins through Create neither opens a gap nor breaks continuity, unless the role cannot make a running
+// leader notice it.
+//
 // # Tables that join
 //
 // The record lists the served tables by name and OID (served.go). A dropped table sends nothing, and the others

@@ -169,7 +169,8 @@ func TestRunbookFindsTheHeldEvent(t *testing.T) {
 	}
 }
 
-// BenchmarkInboxQuery times the shipped query beside a million held events of 1 KB.
+// BenchmarkInboxQuery times the shipped query beside a million held events of 1 KB. The query reads the whole of the
+// three tables that it counts, which are normally almost empty, and never reads processed_events.
 func BenchmarkInboxQuery(b *testing.B) {
 	file, err := os.ReadFile("../../deploy/prometheus/inbox.queries.yml")
 	if err != nil {

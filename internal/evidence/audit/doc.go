@@ -67,6 +67,22 @@
 // The latest result is stored too, for status. The rest is in memory, and is dropped when the relay stands by (term in
 // turn.go).
 //
+// # Limits
+//
+// A horizon counts only for 2^30 transactions from its sweep's start. So if a sweep takes a day, and the server has
+// over 6 000 write transactions a second, an automatic repair may compare all rows.
+//
+// If a large table's created_at has no time zone, a pass over the new rows advances the verified time only if the
+// newest receipt shows that the column holds UTC, and all tables of the slot have such a column (zone.go).
+//
+// The cost of expiry grows with the ledger's own deleted rows, until vacuum removes those. Deleted rows of the outbox
+// add to it only in a table with partitions by created_at, from which retention usually drops whole partitions instead.
+// A large table is not swept while TMPDIR is not writable.
+//
+// After a failover whose slot has survived, a relay that parks poison events lets the audit compare the rows before an
+// operator can renumber them. If new rows have taken all rolled-back ids, the audit then sees reused ids, and no
+// rollback.
+//
 // # Tests
 //
 // Beside its own tests, these run it (RELAY_TEST_RUN=long adds the slow ones):
