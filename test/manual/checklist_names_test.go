@@ -160,17 +160,3 @@ func TestChecklistsNamesSetOnlyTheSlot(t *testing.T) {
 		}
 	}
 }
-
-func TestChecklistHasTheWatchersGrantsAndPermissions(t *testing.T) {
-	t.Parallel()
-	watching := reference.ManualPage(t, "watching.md")
-	if got, want := checklistPermissions(t, nil)[2], reference.BlockWith(t, watching, "permissions:"); got != want {
-		t.Errorf("the checklist has\n%s\nand watching.md has\n%s", got, want)
-	}
-	got := slices.DeleteFunc(tableGrants(reference.Checklist(t, nil)), func(grant string) bool {
-		return !strings.Contains(grant, "inbox_watcher")
-	})
-	if want := tableGrants(reference.BlockWith(t, watching, "GRANT ")); len(got) == 0 || !slices.Equal(got, want) {
-		t.Errorf("the checklist grants %q, and watching.md %q", got, want)
-	}
-}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/stream"
+	"github.com/relay/relay/test/reference"
 )
 
 func TestUntrustedBrokerEndsTheStart(t *testing.T) {
@@ -30,7 +32,8 @@ func TestUntrustedBrokerEndsTheStart(t *testing.T) {
 
 func TestUserOfTheManual(t *testing.T) {
 	t.Parallel()
-	permissions := (&scene{t: t}).manual(`(?s)permissions: \{.*?\}`)
+	_, fromWatcher, _ := strings.Cut(reference.Checklist(t, nil), `permit "watcher"`)
+	permissions := reference.HereDocuments(fromWatcher)[0]
 	opts := &server.Options{JetStream: true}
 	err := opts.ProcessConfigString(`authorization { users: [{user: admin, password: a}, {user: watcher, password: right, ` + permissions + `}] }`)
 	if err != nil {

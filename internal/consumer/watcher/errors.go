@@ -73,7 +73,7 @@ func missingStreamError(name string, err error) error {
 func refusalError(err error) error {
 	fix := "allow one more consumer: raise max_consumers of the stream or of the account, or delete a consumer that nobody needs"
 	if errors.Is(err, stream.ErrNoPermission) {
-		fix = "give the NATS user all the watcher's permissions, which docs/watching.md lists"
+		fix = "give the NATS user all the watcher's permissions, which step 2 of docs/production.md lists"
 	}
 	return &finding.Error{Code: finding.SweepStalled, Err: err, Fix: fix}
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/stream"
+	"github.com/relay/relay/test/reference"
 )
 
 func TestMain(m *testing.M) {
@@ -58,7 +59,7 @@ func newSceneOn(t testing.TB, databaseURL, natsURL, streamName string) *scene {
 	s.connect(databaseURL)
 	s.exec(`CREATE SCHEMA "Billing"`)
 	s.exec(inbox.DDL())
-	s.exec(strings.ReplaceAll(s.manual(`CREATE ROLE .*;`), "inbox_watcher", s.role))
+	s.exec(s.manual(`CREATE ROLE "` + s.role + `"[^;]*;`))
 	s.exec(`GRANT USAGE ON SCHEMA "Billing" TO ` + s.role + `; ALTER ROLE ` + s.role + ` SET search_path = "Billing"`)
 	s.grant()
 	s.inboxURL = databaseURL
@@ -97,18 +98,17 @@ func (s *scene) exec(sql string, args ...any) {
 	s.check(err)
 }
 
-// manual returns all passages of the watcher's page that match a pattern.
+// manual returns all passages of the production checklist that match a pattern, with the scene's role as the watcher's.
 func (s *scene) manual(pattern string) string {
-	page, err := os.ReadFile("../../../docs/watching.md")
-	s.check(err)
-	found := regexp.MustCompile(pattern).FindAllString(string(page), -1)
+	page := reference.Checklist(s.t, reference.Names{"WATCHER_ROLE": s.role})
+	found := regexp.MustCompile(pattern).FindAllString(page, -1)
 	if len(found) == 0 {
 		s.t.Fatalf("the manual has no %s", pattern)
 	}
 	return strings.Join(found, "\n")
 }
 
-func (s *scene) grant() { s.exec(strings.ReplaceAll(s.manual(`GRANT .*;`), "inbox_watcher", s.role)) }
+func (s *scene) grant() { s.exec(s.manual(`GRANT SELECT .* TO "` + s.role + `";`)) }
 
 func (s *scene) editURL(edit func(*url.URL)) {
 	u, err := url.Parse(s.inboxURL)
