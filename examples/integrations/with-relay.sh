@@ -4,7 +4,8 @@
 #     sh with-relay.sh pytest
 #
 # The command gets DATABASE_URL, NATS_URL and WITH_RELAY. Nothing has a fixed port, so several runs can share a machine.
-# It needs Go, git, and PostgreSQL's server programs (apt install postgresql, brew install postgresql).
+# It needs PostgreSQL's server programs (apt install postgresql, brew install postgresql). Unless relay and nats-server
+# are on the PATH, it also needs Go and git.
 set -eu
 
 # The settings for your own servers must not apply to the new ones.
@@ -34,6 +35,13 @@ await() {
   exit 1
 }
 
+# provide builds a program from a Go package, in the version of relay's clone, unless the program is on the PATH.
+provide() {
+  if command -v "$1" >/dev/null; then return; fi
+  [ -d ../relay ] || git clone https://github.com/relay/relay ../relay
+  GOBIN=$work go -C ../relay install "$2"
+}
+
 clean_up() {
   for pid in $started; do
     kill "$pid" 2>/dev/null || true # it may have ended
@@ -45,9 +53,8 @@ clean_up() {
 trap clean_up EXIT
 trap 'exit 1' HUP INT PIPE TERM
 
-# Install relay, and the NATS server that relay is tested with.
-[ -d ../relay ] || git clone https://github.com/relay/relay ../relay
-GOBIN=$work go -C ../relay install . github.com/nats-io/nats-server/v2
+provide relay .
+provide nats-server github.com/nats-io/nats-server/v2
 
 # PostgreSQL listens only on a socket in the private folder, so it needs no password.
 as_server initdb -D data -U postgres -A trust -E UTF8 --no-sync >/dev/null
