@@ -21,7 +21,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: relay}
   strategy:
     type: RollingUpdate
-    # The old relays stay until new ones could lead: a wrong secret changes nothing.
+    # The old relays stay until new ones could lead.
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
   template:
     metadata:
