@@ -206,6 +206,10 @@ func (h *healer) replace(ctx context.Context) (*Plan, error) {
 		return nil, err
 	}
 	h.Log.Info("repairing the slot", "slot", h.Slot.Slot, "postgres", h.state.Where)
+	if s := h.state.Slot; s != nil && !s.Lost() {
+		h.Log.Info("the repair drops the slot with its pending events: only those whose rows are in the table will arrive",
+			"slot", h.Slot.Slot)
+	}
 	selected, err := h.selection(ctx)
 	if err != nil {
 		return nil, err

@@ -50,7 +50,7 @@ type Plan struct {
 	Report *Report
 	Send   int  // events
 	Late   int  // of them, those that were committed before the last stored event, and come behind it
-	Slot   bool // the slot is gone, and is made again behind the events
+	Slot   bool // the slot is gone or cannot deliver, and is replaced after the events
 	// Exact means that the events keep the order of their commits. Otherwise some have no commit timestamp or were
 	// rewritten, and the events of concurrent transactions or of savepoints can swap places; or nothing shows the order
 	// of the rows of one statement, or of a transaction that PostgreSQL may have replayed; or some are Earlier.

@@ -61,7 +61,7 @@ const (
 	SlotCatalogOld    Code = "slot_catalog_old"      // the slot keeps VACUUM from the catalogues
 	SlotUnmarked      Code = "slot_unmarked"         // the publication's comment does not say where the slot begins
 	SlotGap           Code = "slot_gap"              // events from between an earlier slot and this one may be missing
-	EventsMayBeLost   Code = "events_may_be_lost"    // there was no slot for a time, and the table did not keep its rows
+	EventsMayBeLost   Code = "events_may_be_lost"    // no slot could deliver for a time, and the table did not keep its rows
 	SlotUnreadable    Code = "slot_unreadable"       // PostgreSQL cannot decode the slot's WAL with this publication
 )
 

@@ -87,7 +87,7 @@ func (e *HaltError) fix() string {
 	}
 	return strings.Join(append(steps,
 		"relay run --skip-event '"+e.Transaction+"'  # if a supervisor runs relay, stop this one once the event is skipped",
-		"then correct their rows, and relay repair sends them"), "\n")
+		"then correct their rows, and relay repair sends them, after later events; an event whose row is deleted is lost"), "\n")
 }
 
 // judge takes the publisher's judgement of another event of the transaction.

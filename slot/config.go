@@ -158,6 +158,6 @@ func TooOld(c Config) error {
 	var l finding.List
 	l.Add(finding.Fail, "publication", finding.PublicationMaybeYounger, c.repair(),
 		"slot %q is older than publication %q and still has to read WAL from before it: creating the publication again does not help, "+
-			"but a new slot does", c.Slot, c.Publication)
+			"but a new slot does; %s", c.Slot, c.Publication, human.DropsSlot)
 	return l.Err()
 }

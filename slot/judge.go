@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/internal/text/sqlfix"
 )
@@ -116,7 +117,7 @@ func (j *judge) slot() {
 		j.lostSlot()
 	case j.Stale(j.cfg):
 		fail(finding.SlotStale, j.cfg.repair(), "is stale: a later slot of this name has taken over, and this one would "+
-			"replay events from %s on", s.ConfirmedFlushLSN)
+			"replay events from %s on; %s", s.ConfirmedFlushLSN, human.DropsSlot)
 	default:
 		findingsBefore := len(j.List)
 		j.lesserSlotFaults()
@@ -178,7 +179,9 @@ func (j *judge) lostSlot() {
 func (j *judge) lesserSlotFaults() {
 	s := j.Slot
 	if s.TwoPhase {
-		j.addSlot(finding.Fail, finding.SlotTwoPhase, j.cfg.Command("relay slot drop --force")+" && "+j.cfg.repair(), "sends prepared transactions (two_phase), which relay does not read")
+		fix := j.cfg.Command("relay slot drop --force") + " && " + j.cfg.repair() +
+			"  # only if the table keeps its rows, or the slot's pending events are lost"
+		j.addSlot(finding.Fail, finding.SlotTwoPhase, fix, "sends prepared transactions (two_phase), which relay does not read")
 	}
 	if s.Temporary {
 		j.addSlot(finding.Fail, finding.SlotTemporary, j.creationFix(j.cfg.renamed(j.Database)), "is temporary: it ends with the session that made it")
@@ -245,7 +248,8 @@ func (j *judge) missingPublication() {
 		return
 	}
 	j.addPublication("publication", finding.Fail, finding.PublicationMissing, j.cfg.repair(),
-		"does not exist although the slot does: creating it now does not help, since this slot can never deliver earlier rows")
+		"does not exist although the slot does: creating it now does not help, since this slot can never deliver earlier rows; %s",
+		human.DropsSlot)
 }
 
 // publicationAge warns if there is a usable slot, and the publication is not proven to be older.

@@ -106,7 +106,7 @@ func (s State) copyAdvice(cfg Config, originalSlot string) string {
 		fmt.Sprintf("if this database is a copy of %q, give it a slot and a stream of its own, which begin with its next event:", original),
 		cfg.Command("relay slot create"),
 		cfg.Command("relay setup") + " --change-setup" + stream,
-		cfg.Command("relay accept") + stream + " --only true",
+		cfg.Command("relay accept") + stream + " --only true  # abandons the events of the copied rows",
 		fmt.Sprintf("if it replaces %q, first drop slot %q in that database", original, originalSlot),
 	}, "\n")
 }

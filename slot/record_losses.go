@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // Interval is a span of commit times, by PostgreSQL's clock. Both ends belong to it.
@@ -23,7 +24,7 @@ func (i Interval) String() string {
 	return "between " + i.From.UTC().Format(time.RFC3339) + " and " + i.To.Add(time.Second-1).UTC().Format(time.RFC3339)
 }
 
-// Losses has the times in which there was no slot while the table did not keep its rows. Nobody can tell which events
+// Losses has the times in which no slot could deliver and the table did not keep its rows. Nobody can tell which events
 // committed then.
 type Losses struct {
 	Intervals []Interval `json:"intervals,omitempty"` // in order, without overlaps
@@ -190,12 +191,12 @@ func (b Begin) withoutSlot() bool { return b.open() && (b.Reason == "" || !b.Gap
 
 // losses reports the intervals that nobody has accepted.
 func (j *judge) losses() {
-	fix := j.cfg.Command("relay accept") + "  # once the application has made up for them"
+	fix := j.cfg.Command("relay accept") + "  # once the application has made up for them; " + human.AbandonsAll + ", too"
 	if j.Slot == nil || j.Slot.Lost() { // nothing can be accepted while events are still committed without a slot
 		fix = j.cfg.repair()
 	}
 	for _, i := range j.Losses(j.cfg).Intervals {
 		j.Add(finding.Warn, AboutSlot, finding.EventsMayBeLost, fix,
-			"events committed %s may be lost: there was no slot, and %s did not keep its rows", i, j.cfg.TableNames())
+			"events committed %s may be lost: no slot could deliver them, and %s did not keep its rows", i, j.cfg.TableNames())
 	}
 }

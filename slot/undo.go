@@ -44,6 +44,7 @@ func (c *creation) timeoutFix() string {
 	oldest := c.waiting[0]
 	if oldest.PID == 0 { // a prepared transaction has no session
 		return fmt.Sprintf("finish the prepared transaction in its database, as the role that prepared it, "+
+			"and only as its coordinator has decided, or its parts in other databases can end differently; "+
 			"then run this again:\nCOMMIT PREPARED %[1]s;\nor\nROLLBACK PREPARED %[1]s;", quote.SQL(oldest.Prepared))
 	}
 	return fmt.Sprintf("end the oldest transaction (SELECT pg_terminate_backend(%d), "+

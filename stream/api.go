@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // Errors of a request to JetStream. They are wrapped in an error with the server's text.
@@ -42,7 +43,8 @@ func explain(err error) error {
 	switch {
 	case errors.Is(err, ErrStreamMissing):
 		e.Code = finding.StreamMissing
-		e.Fix = "create it (relay setup, with the settings that relay status prints), or check --stream and the account"
+		e.Fix = "create it (relay setup, with the settings that relay status prints), or check --stream and the account\n" +
+			human.LostStream
 	case offForAccount(err):
 		e.Code = finding.JetStreamOff
 		e.Fix = "enable it for this user's account (jetstream: enabled in its block of the configuration, or JetStream limits in its JWT)\n" +

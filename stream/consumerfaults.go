@@ -85,6 +85,8 @@ func JudgePartitions(all []Consumer, subject string, level finding.Level) (l fin
 	filters, _ := outbox.PartitionFilters(subject) // one for each partition; an error means that there are none
 	prefix, _, _ := strings.Cut(subject, "{")
 	hasPrefix := func(filter string) bool { return strings.HasPrefix(filter, prefix) }
+	// During a change of the subject, the consumers are deployed before relay, and must not be changed back.
+	const duringChange = "if you are changing --subject, start relay with the new one; otherwise "
 	reported := map[string]bool{}
 	for _, c := range all {
 		config := c.info.Config
@@ -100,11 +102,12 @@ func JudgePartitions(all []Consumer, subject string, level finding.Level) (l fin
 		case partitioned && reported[service]:
 		case partitioned && differs:
 			reported[service] = true
-			l.Add(level, about, finding.ConsumerPartitions, "give its service relay's --subject, and delete the consumers that are left over",
+			l.Add(level, about, finding.ConsumerPartitions, duringChange+"give its service relay's --subject\n"+
+				"delete a left-over consumer only when relay verify --inbox-url counts nothing as waiting or lost",
 				"consumer %s is for %s partitions, but the subject %s has %d", c.Name, human.Printable(madeFor), subject, len(filters))
 		case c.cutOff:
 			reported[service] = true
-			l.Add(level, about, finding.ConsumerPartitions, "change its filter to fit relay's --subject: "+
+			l.Add(level, about, finding.ConsumerPartitions, duringChange+"change its filter to fit relay's --subject: "+
 				"nats consumer edit needs one --filter for each of its subjects; see the runbook for the events that it has missed",
 				"consumer %s gets no new events: its filter %s does not fit the subject %s", c.Name, human.Printable(strings.Join(c.Subjects(), ", ")), subject)
 		}

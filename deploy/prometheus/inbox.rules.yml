@@ -12,7 +12,7 @@ groups:
           severity: warning
         annotations:
           summary: "Consumer {{ $labels.consumer }} has {{ $value }} dead letters"
-          description: "relay inbox dead lists them with their errors. Fix the cause, then run relay inbox retry."
+          description: "relay inbox dead lists them with their errors. Fix the cause, then run relay inbox retry. Later events of the aggregate may have been handled already."
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#dead-letters
       - alert: InboxExpiredMessages
         expr: max by (cluster, namespace, job, consumer) (inbox_expired_spans) > 0
@@ -20,7 +20,7 @@ groups:
           severity: warning
         annotations:
           summary: "Messages left the stream before consumer {{ $labels.consumer }} had them"
-          description: "The table inbox_expired has their sequences. Send the events again, then delete its rows."
+          description: "The table inbox_expired has their sequences. Send the events again, which then follow later ones, and delete its rows."
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-expired
       - alert: InboxHeldEvents
         # Held events are acked, so relay's gauges do not show them. Their number is no fault: a busy service may always have some.

@@ -341,7 +341,8 @@ groups:
           summary: The serial ids of the outbox have begun again ({{ $labels.job }})
           description: >-
             Consumers set new events aside, or skip them as duplicates, as found at {{ $labels.found | humanizeTimestamp }}.
-            Advance the sequence, and retry the dead letters. This alert ends after an hour, whether or not anybody has acted.
+            Advance the sequence, discard the dead letters that are copies and would take effect twice, and retry the others.
+            This alert ends after an hour, whether or not anybody has acted.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#if-the-stream-has-stored-the-events
 
       # By the timestamp, since a new process can repair before the first scrape of its counters.

@@ -37,10 +37,19 @@ type accepted struct {
 	Balance  map[string]any `json:"balance"`  // afterwards, as verify --json has it
 }
 
-func acceptPlanText(style human.OutputStyle, before *balance.Report, events int) string {
+// acceptPlanText lists what accept will do. only is the operator's condition, if any. Without one, accept abandons the
+// unknown and the earlier events together, although the advice that has led here may have been about one kind.
+func acceptPlanText(style human.OutputStyle, before *balance.Report, events int, only string) string {
 	text := "relay accept will:\n"
 	if events > 0 {
 		plan := "abandon " + human.Plural(events, "event", "events") + " for good: no repair sends an abandoned event, and retention may delete its row"
+		text += "  - " + style.Fit(plan, 4) + "\n"
+	}
+	unknown := before.Count(balance.Unknown)
+	earlier := before.Count(balance.Earlier)
+	if only == "" && unknown > 0 && earlier > 0 {
+		plan := fmt.Sprintf("include %s unknown and %s earlier events: to abandon only some, select them with --only",
+			human.Count(unknown), human.Count(earlier))
 		text += "  - " + style.Fit(plan, 4) + "\n"
 	}
 	for _, interval := range before.Acceptable {
@@ -57,7 +66,8 @@ func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes 
 	request.Agree = func(before *balance.Report, events int) (bool, error) {
 		clearProgress(progress)
 		if !c.json {
-			if err := a.print(balanceText(style, c, before, false) + acceptPlanText(style, before, events)); err != nil {
+			plan := acceptPlanText(style, before, events, request.Only)
+			if err := a.print(balanceText(style, c, before, false) + plan); err != nil {
 				return false, err
 			}
 		}

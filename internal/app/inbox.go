@@ -74,8 +74,12 @@ func (i consumerInbox) flags() string { return " --consumer " + quote.Shell(i.co
 func (i consumerInbox) retry(id string) string { return i.retryWith("--event " + quote.Shell(id)) }
 
 func (i consumerInbox) retryWith(selection string) string {
-	return "relay inbox retry" + i.flags() + " " + selection + "  # when the cause is fixed"
+	return "relay inbox retry" + i.flags() + " " + selection + "  # when the cause is fixed; " + comesLate
 }
+
+// comesLate is the caveat of a retry and of a redelivery. Only Go's Hold keeps an aggregate's events behind a dead
+// letter, and the tables do not show whether a service has that option.
+const comesLate = "later events of the aggregate may have been handled already"
 
 func (a *app) inboxCommand() *cli.Command {
 	address := newInboxURL("`URL` of the consumer's database, with the dead-letter table inbox_dead")

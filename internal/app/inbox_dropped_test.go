@@ -14,7 +14,7 @@ func TestVerifyWarnsOfDroppedTables(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	const verify = "verify --effects --consumer billing"
-	const hint = "if the effects still exist, restore the tables, and neither redeliver nor recreate the consumer"
+	const hint = "a redelivery or a new consumer applies these events twice"
 	b := withOldRefunds(t)
 	if got := b.must(verify).stdout; strings.Contains(got, hint) {
 		t.Errorf("with all records:\n%s", got)

@@ -97,14 +97,18 @@ func (a *app) redeliver(ctx context.Context, e *effectCheck, dryRun bool) error 
 	return a.redeliverPlanned(ctx, e, b)
 }
 
-// redeliveryPlanText says how many events the consumer would handle, by subject, and how many would be discarded.
+// redeliveryPlanText says how many events the consumer would handle, by subject, and how many would be discarded. It
+// ends with the harm that a redelivery can do.
 func redeliveryPlanText(p human.OutputStyle, b *effects.Balance) string {
 	plan := fmt.Sprintf("consumer %s would handle %s\n%s", human.Printable(b.Name),
 		human.Plural(int(b.Counts[effects.Lost]), "lost event", "lost events"), lostBySubject(p, b))
+	if b.Counts[effects.Lost] > 0 {
+		plan += "  for each of them, " + comesLate + "\n"
+	}
 	if n := b.Counts[effects.RolledBack]; n > 0 {
 		plan += rolledBackEvents(n) + " would be discarded\n"
 	}
-	return plan + followUpText(b)
+	return plan + recordsText(b, effects.Lost) + followUpText(b)
 }
 
 // redeliverPlanned runs the second comparison, which acts on the confirmed plan, and prints its result.

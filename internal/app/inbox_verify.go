@@ -113,7 +113,7 @@ func (e *effectCheck) reconcile(ctx context.Context, progress func(doing string,
 	})
 	if gone, ok := errors.AsType[*effects.GoneError](err); ok {
 		text := fmt.Sprintf("%s: the JetStream consumer of %s is gone", gone, human.Printable(strings.Join(gone.Names, ", ")))
-		return nil, &finding.Error{Err: err, Text: text, Fix: "start the service, which creates it again"}
+		return nil, &finding.Error{Err: err, Text: text, Fix: "start the service, which creates it again\n" + human.NewConsumer}
 	}
 	if errors.Is(err, effects.ErrNoConsumer) {
 		err = &finding.Error{Err: err, Fix: "give the database of the service that consumes, and name the consumer with --consumer and --durable"}
@@ -202,13 +202,15 @@ func missingPartitionsText(b *effects.Balance) string {
 		return ""
 	}
 	return fmt.Sprintf("  not judged, because these partitions have no JetStream consumer: %s\n"+
-		"  start the service, which creates them again\n", human.Printable(strings.Join(b.MissingPartitions, ", ")))
+		"  start the service, which creates them again\n  %s\n",
+		human.Printable(strings.Join(b.MissingPartitions, ", ")), human.NewConsumer)
 }
 
 // goneText is for a registered service that has no JetStream consumer.
 func (e *effectCheck) goneText(p human.OutputStyle, name string) string {
 	return fmt.Sprintf("stream %s and consumer %s   %s\n"+
 		"  its JetStream consumer is gone: start the service, which creates it again\n"+
+		"  "+human.NewConsumer+"\n"+
 		"  if the service is retired, run this in its database:\n"+
 		"    DELETE FROM inbox_consumers WHERE stream = %s AND consumer = %s;\n",
 		e.Stream, human.Printable(name), p.Paint(human.Yellow, "NOT JUDGED"), quote.SQL(e.Stream), quote.SQL(name))
@@ -218,12 +220,13 @@ func (e *effectCheck) goneText(p human.OutputStyle, name string) string {
 func (e *effectCheck) nextFor(b *effects.Balance) (text string) {
 	i := e.consumerInbox
 	i.consumer = b.Name
-	text = droppedTablesText(b) + cautionText(b) + followUpText(b) + e.nextRedeliver(b)
+	text = recordsText(b, effects.Lost, effects.Unknown) + cautionText(b) + followUpText(b) + e.nextRedeliver(b)
 	if len(b.Misfits) > 0 {
 		text += "  next: relay explain " + string(finding.ConsumerPartitions) + "\n"
 	}
 	if b.Counts[effects.Unknown] > 0 {
-		text += "  to decide the unknown events, add --pruned-before with the time up to which records were deleted, or with never\n"
+		text += "  to decide the unknown events, add --pruned-before with the time up to which records were deleted, or with never\n" +
+			"  use never only if no id was ever deleted, or events take effect twice\n"
 	}
 	if b.Expired > 0 {
 		text += "  next: relay explain " + string(finding.ConsumerExpired) + "\n"
@@ -234,14 +237,18 @@ func (e *effectCheck) nextFor(b *effects.Balance) (text string) {
 	return text
 }
 
-// droppedTablesText goes before any advice that leads to a redelivery. verify sees only records, so it cannot tell a
-// lost effect from one whose record was dropped with its table.
-func droppedTablesText(b *effects.Balance) string {
-	if b.Counts[effects.Unknown] == 0 && b.Counts[effects.Lost] == 0 {
-		return ""
+// recordsText goes before any advice that leads to a redelivery of the events in these states. relay cannot tell a lost
+// effect from one whose record alone is gone, so the text names an event whose effect the operator can look for.
+func recordsText(b *effects.Balance, states ...effects.State) string {
+	for _, state := range states {
+		if ids := b.Examples[state]; len(ids) > 0 {
+			return fmt.Sprintf("  relay sees records, not effects: first look for the effects in the service's own tables, such as that of event %.100s\n"+
+				"  if they exist, only records are gone (deleted, dropped, or under another name), "+
+				"and a redelivery or a new consumer applies these events twice: see relay explain %s\n",
+				human.Printable(ids[0]), finding.EffectsLost)
+		}
 	}
-	return "  first rule out that a migration tool has dropped the inbox's tables; in that case,\n" +
-		"  if the effects still exist, restore the tables, and neither redeliver nor recreate the consumer\n"
+	return ""
 }
 
 // cautionText goes before a command that may give an effect to rolled-back events.
@@ -278,9 +285,9 @@ func (e *effectCheck) nextRedeliver(b *effects.Balance) string {
 	case b.FilterUnknown > 0: // an earlier filter may have left some of the lost events out on purpose
 		return e.next(line + " --dry-run  # shows what would be handled, and changes nothing")
 	case lost && rolledBack:
-		return e.next(line + "  # has the running service handle what is lost, and discards what is rolled back")
+		return e.next(line + "  # has the running service handle what is lost, and discards what is rolled back; " + comesLate)
 	case lost:
-		return e.next(line + "  # has the running service handle what is lost")
+		return e.next(line + "  # has the running service handle what is lost; " + comesLate)
 	case rolledBack:
 		return e.next(line + "  # discards what is rolled back, which would later count as lost")
 	}

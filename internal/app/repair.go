@@ -162,7 +162,8 @@ func (r *repair) agree(ctx context.Context, p balance.Plan) (bool, error) {
 	r.plan = p
 	style := human.StyleOf(r.stdout, r.reader.env)
 	if !r.c.json {
-		if err := r.print(balanceText(style, r.c, p.Report, false) + planText(style, r.c, p) + r.reissueText(p)); err != nil {
+		plan := planText(style, r.c, p, r.dropStep(ctx, p)) + restoreText(p) + r.reissueText(p)
+		if err := r.print(balanceText(style, r.c, p.Report, false) + plan); err != nil {
 			return false, err
 		}
 	}
@@ -215,8 +216,9 @@ func vanishedText(r *balance.Report) string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// planText lists what a repair will do, and what can happen to the order of the events.
-func planText(style human.OutputStyle, c common, p balance.Plan) string {
+// planText lists what a repair will do, and what can happen to the order of the events. dropStep is the result of
+// [repair.dropStep].
+func planText(style human.OutputStyle, c common, p balance.Plan, dropStep string) string {
 	var b strings.Builder
 	line := func(format string, args ...any) {
 		fmt.Fprintf(&b, "  - %s\n", style.Fit(fmt.Sprintf(format, args...), 4))
@@ -231,6 +233,10 @@ func planText(style human.OutputStyle, c common, p balance.Plan) string {
 	}
 	if p.Unknown > 0 {
 		line("include %s that consumers may have had already", human.Plural(p.Unknown, "unknown event", "unknown events"))
+	}
+	if p.Earlier > 0 {
+		line("include %s from before relay's service: if a polling job or another publisher has sent them, "+
+			"consumers can apply them twice", human.Count(uint64(p.Earlier)))
 	}
 	if p.BeyondMaxAge > 0 {
 		line("resend %s older than the stream's max_age: a consumer that has pruned such an id applies the event twice, "+
@@ -251,6 +257,9 @@ func planText(style human.OutputStyle, c common, p balance.Plan) string {
 		line("perhaps put %s of them behind later events: no commit time or created_at tells their age; they have the header %s",
 			human.Count(uint64(p.Undated)), outbox.HeaderRepaired)
 	}
+	if dropStep != "" {
+		line("%s", dropStep)
+	}
 	if p.Slot {
 		line("make slot %q, which delivers every later event; a relay can run from then on", c.Slot.Slot)
 	}
@@ -269,6 +278,16 @@ func planText(style human.OutputStyle, c common, p balance.Plan) string {
 	return b.String()
 }
 
+// restoreText asks for a check of the consumers before a repair that finds rolled-back events. After the repair, verify
+// can take such an event for a lost one, and advise its redelivery.
+func restoreText(p balance.Plan) string {
+	if p.Report.RolledBack == 0 {
+		return ""
+	}
+	return "  after a restore, check the consumers before the repair, or a later redelivery can apply rolled-back events:\n" +
+		"  see docs/maintenance.md#restore-a-backup\n"
+}
+
 // reissueText says what must precede the repair if the ids of rolled-back events can be, or have been, issued again. A
 // message whose id has a row does not count as rolled back, so the renumbering must be followed by a new comparison.
 func (r *repair) reissueText(p balance.Plan) string {
@@ -279,7 +298,8 @@ func (r *repair) reissueText(p balance.Plan) string {
 	if p.RenumberSQL == "" {
 		return text
 	}
-	text += "  before the repair, and never after it, give new ids to the rows that have reused one. Type this in psql:\n" + p.RenumberSQL + "\n"
+	text += "  before the repair, and never after it, give new ids to the rows that have reused one,\n" +
+		"  " + human.OnlyUpdated + ". Type this in psql:\n" + p.RenumberSQL + "\n"
 	if r.DryRun {
 		return text
 	}

@@ -19,7 +19,7 @@ func (r *repair) nextText(report *balance.Report) string {
 // openText tells what to do about the faults that the repair has left.
 func (r *repair) openText(report *balance.Report) string {
 	if r.Only == "" {
-		return openText(r.c, report, sendOrAbandonText(r.c))
+		return openText(r.c, report, sendOrAbandonText(r.c, report))
 	}
 	const intro = "  unknown and earlier events remain; if you send them, consumers get a duplicate of each that was in fact delivered\n"
 	return openText(r.c, report, intro+r.limitedChoiceText())
@@ -34,13 +34,21 @@ func (r *repair) noteText(report *balance.Report) string {
 	if earlier == 0 {
 		return ""
 	}
-	text := "  " + human.Plural(int(earlier), "row is", "rows are") + " from before relay's service, and retention keeps them"
+	text := "  " + human.Plural(int(earlier), "row is", "rows are") + " from before relay's service, and retention keeps them\n" + sendEarlierText
 	if r.Only != "" {
 		return text + "\n" + r.limitedChoiceText()
 	}
-	return text + ". To send them, or to abandon them:\n    " +
-		r.c.complete("relay repair --where true") + "\n    " + r.c.complete("relay accept") + "\n"
+	abandon := "abandon the others"
+	if report.Count(balance.Unknown) > 0 {
+		abandon += ", and with them the unknown events"
+	}
+	return text + " (true selects all):\n    " + r.c.complete("relay repair --where true") + "\n" +
+		"  " + abandon + ":\n    " + r.c.complete("relay accept") + "\n"
 }
+
+// sendEarlierText goes before each offer to send pre-existing rows. Nothing tells relay whether they were published
+// before it served the table, and a consumer need not have their ids.
+const sendEarlierText = "  send only those that no polling job or other publisher has sent, or they can take effect twice"
 
 // consumersText asks for a check of the consumers after a repair has restored messages that the stream once had. If
 // NATS had lost them, a consumer that has kept its position skips the events that get their sequences, and the repair's
@@ -60,5 +68,5 @@ func (r *repair) limitedChoiceText() (text string) {
 		text = "  to send those that match --only:\n    " + r.c.complete("relay repair --where true") + "\n"
 	}
 	text += "  to send all of them, run the same command with --where true and without --only\n"
-	return text + "  or to abandon all of them, whether or not they match --only:\n    " + r.c.complete("relay accept") + "\n"
+	return text + "  or to abandon all of them, whether or not they match --only, unknown and earlier alike:\n    " + r.c.complete("relay accept") + "\n"
 }

@@ -61,9 +61,9 @@ func (a *app) setupCommand() *cli.Command {
 func afterSetup(done workflow.Steps) string {
 	// A slot that is older than the stream does not deliver again what it has confirmed.
 	if done.Stream.Created && (done.Slot == nil || done.Slot.Existed) {
-		return "relay repair  # sends what the new stream lacks"
+		return "relay repair  # sends what the new stream lacks; start the relays after it, or new events overtake those"
 	}
-	return "relay run"
+	return "relay run  # to try it; production needs the role and flags of docs/production.md"
 }
 
 // printSteps prints each step of relay setup as the step's own command would, without a next command.

@@ -118,6 +118,7 @@ func tellEarlier(b *strings.Builder, made slot.Created) {
 	case made.EarlierRows != nil && *made.EarlierRows > 0:
 		fmt.Fprintf(b, "  %s committed before that, and the slot does not deliver such rows. "+
 			"relay repair says which of them are missing in the stream\n", human.Plural(int(*made.EarlierRows), "row was", "rows were"))
+		b.WriteString("  if a polling job still publishes the table, relay will send its new events twice: see docs/from-a-poller.md\n")
 	}
 }
 

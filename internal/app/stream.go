@@ -137,7 +137,7 @@ func streamText(c common, made workflow.Stream) string {
 		text += fmt.Sprintf("  the relay of slot %s wrote its newest message; if yours is another, %s\n", writer, stream.OwnStream)
 	}
 	if made.Created {
-		text += c.next("relay setup  # or relay repair, if there was such a stream before: it sends the events again")
+		text += c.next("relay setup  # or, if there was such a stream before, relay repair before any relay runs: it sends the events again")
 	}
 	return text
 }

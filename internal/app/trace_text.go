@@ -32,7 +32,7 @@ func (t *traced) lines(c common) (l finding.List) {
 	}
 	label := "consumers" // only the first of their lines has it
 	for _, one := range t.Consumers {
-		text, fix := one.line()
+		text, fix := one.line(t.read && t.Table == nil)
 		l.Add(finding.OK, label, "", fix, "%s", text)
 		label = ""
 	}
@@ -71,7 +71,8 @@ func (t *traced) addStreamLine(l *finding.List, c common) {
 }
 
 // line returns the consumer's line in a trace: its progress, or its dead letter with the commands that show and retry it.
-func (c tracedConsumer) line() (text, fix string) {
+// withoutRow means that the outbox has no row of the event, which may therefore have been rolled back.
+func (c tracedConsumer) line(withoutRow bool) (text, fix string) {
 	d := c.Dead
 	if d == nil {
 		return c.Name + ": " + c.text(), c.hint()
@@ -81,7 +82,12 @@ func (c tracedConsumer) line() (text, fix string) {
 	if c.Retry == "" { // Retry is left empty if one is asked for already
 		text += "; a retry is asked for"
 	}
-	return text, c.showDead + "\n" + c.Retry
+	fix = c.showDead + "\n" + c.Retry
+	if withoutRow && c.Retry != "" {
+		fix += "\nthe outbox has no row: if a failover or a restore has undone the event, do not retry it, " +
+			"but discard it with relay inbox discard"
+	}
+	return text, fix
 }
 
 // hint says where to look for an event that a consumer has received and not finished. Neither JetStream nor the

@@ -184,7 +184,7 @@ func balanceText(p human.OutputStyle, c common, r *balance.Report, all bool) str
 		}
 	}
 	for _, interval := range r.MayBeLost {
-		text := fmt.Sprintf("events committed %s may be lost: there was no slot, and the table did not keep its rows", interval)
+		text := fmt.Sprintf("events committed %s may be lost: no slot could deliver them, and the table did not keep its rows", interval)
 		fmt.Fprintf(&b, "  %s\n", p.Fit(text, 2))
 	}
 	for _, text := range r.Untold {
@@ -223,7 +223,7 @@ func balanceRow(p human.OutputStyle, n uint64, name, text string) string {
 
 // nextText tells what to type after a comparison.
 func nextText(c common, r *balance.Report) string {
-	return nextStepText(c, r) + openText(c, r, sendOrAbandonText(c))
+	return nextStepText(c, r) + openText(c, r, sendOrAbandonText(c, r))
 }
 
 // nextStepText names the command for missing or pending events, if there are any.
@@ -240,9 +240,13 @@ func nextStepText(c common, r *balance.Report) string {
 }
 
 // sendOrAbandonText names the commands that send the unknown and the earlier events, and that abandon them.
-func sendOrAbandonText(c common) string {
-	return "  to send the unknown and the earlier events, so that consumers get a duplicate of each that was in fact delivered:\n    " +
-		c.complete("relay repair --where true") + "\n  or to abandon them:\n    " + c.complete("relay accept") + "\n"
+func sendOrAbandonText(c common, r *balance.Report) string {
+	text := "  to send the unknown and the earlier events, so that consumers get a duplicate of each that was in fact delivered:\n" +
+		"    " + c.complete("relay repair --where true") + "\n"
+	if r.Counts[balance.Earlier] > 0 {
+		text += "  if a polling job has sent the earlier events, exclude them in that condition, or they can take effect twice\n"
+	}
+	return text + "  or to abandon both kinds:\n    " + c.complete("relay accept") + "\n"
 }
 
 // openText tells what to do about the faults that a plain repair leaves: unknown events, intervals that may be lost,
@@ -252,14 +256,19 @@ func openText(c common, r *balance.Report, forUnknown string) (text string) {
 		text += forUnknown
 	}
 	if len(r.MayBeLost) > 0 {
-		text += "  once the slot exists again, and the application has made up for the events that may be lost:\n    " + c.complete("relay accept") + "\n"
+		accept := "relay accept"
+		if r.Count(balance.Unknown)+r.Counts[balance.Earlier] > 0 {
+			accept = human.Commented(accept, human.AbandonsAll+", too")
+		}
+		text += "  once the slot exists again, and the application has made up for the events that may be lost:\n    " + c.complete(accept) + "\n"
 	}
 	// Uncompared has a fix for each table that was not compared, and several tables can have the same one.
 	for _, fix := range slices.Compact(slices.Clone(r.Uncompared)) {
 		text += c.next(fix)
 	}
 	if r.RenumberSQL != "" {
-		text += "  to insert the rows with a reused id again with new ids, type this in psql:\n" + r.RenumberSQL + "\n"
+		text += "  to insert the rows with a reused id again with new ids, type this in psql,\n" +
+			"  " + human.OnlyUpdated + ":\n" + r.RenumberSQL + "\n"
 	}
 	if r.MendSQL != "" {
 		text += "  to correct an unstorable event (relay verify --json names up to 100), type this in psql, with the right value in place of the wrong column:\n" + r.MendSQL + "\n"

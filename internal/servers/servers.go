@@ -13,6 +13,7 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/postgres/dburl"
 	"github.com/relay/relay/internal/postgres/pgtext"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
@@ -181,7 +182,7 @@ func (s Config) StreamError(err error) error {
 	case errors.Is(err, stream.ErrStreamMissing):
 		return &finding.Error{
 			Code: finding.StreamMissing, Err: err, Text: fmt.Sprintf("stream %s does not exist on %s", s.Stream, s.NATS.Servers()),
-			Fix: "relay setup",
+			Fix: human.Commented("relay setup", human.LostStream),
 		}
 	case errors.Is(err, stream.ErrNoJetStream):
 		return &finding.Error{

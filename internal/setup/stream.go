@@ -13,6 +13,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
@@ -108,14 +109,15 @@ func (s StreamSettings) Restore(name, subjectTemplate string) string {
 	}
 	// A template that begins with a column does not tell the stream's subjects, and they are not stored.
 	if _, err := stream.Pattern(cmp.Or(subjectTemplate, outbox.DefaultTemplate)); err != nil {
+		create := s.commands("relay stream create --stream " + quote.Shell(name) + ` --subject "${SUBJECT_PREFIX:?}.{topic}"`)
 		return "set SUBJECT_PREFIX to what the rows' subjects begin with, such as orders for orders.created\n" +
 			"if the stream needs further subjects, stop the relays until you have created it and added those\n" +
-			s.commands("relay stream create --stream "+quote.Shell(name)+` --subject "${SUBJECT_PREFIX:?}.{topic}"`)
+			human.Commented(create, human.LostStream)
 	}
 	if !known {
 		return ""
 	}
-	return s.commands("relay setup")
+	return human.Commented(s.commands("relay setup"), human.LostStream)
 }
 
 // commands adds these settings to a command that creates a stream. The nats CLI sets those for which relay has no flag.

@@ -14,6 +14,7 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"
 )
@@ -134,6 +135,7 @@ func (h *healer) report(done *balance.Plan, took time.Duration) {
 	}
 	for _, interval := range r.MayBeLost {
 		h.Log.Error("events may be lost", "code", finding.EventsMayBeLost, "from", interval.From, "to", interval.To,
-			"reason", "there was no slot, and the table did not keep its rows", "fix", h.Slot.Command("relay accept"))
+			"reason", "no slot could deliver them, and the table did not keep its rows",
+			"fix", h.Slot.Command("relay accept")+"  # once the application has made up for them; "+human.AbandonsAll+", too")
 	}
 }

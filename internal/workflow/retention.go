@@ -175,7 +175,8 @@ func (w *retentionWorker) warnKept(result retention.Result) {
 	log := w.Log
 	if result.Earlier > 0 {
 		log.Warn("old rows stay: they existed before relay served the table",
-			"code", finding.RowsBeforeSlot, "rows", result.Earlier, "fix", "relay accept  # if nobody needs their events")
+			"code", finding.RowsBeforeSlot, "rows", result.Earlier,
+			"fix", "relay accept  # if nobody needs their events; "+human.AbandonsAll)
 	}
 	if result.Missing > 0 {
 		log.Warn("old rows stay: their events are missing", "code", finding.EventsMissing, "rows", result.Missing, "fix", "relay repair")

@@ -19,7 +19,7 @@ import (
 func TestCommandsUseTheStoredSetup(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	s.do("setup"+s.mapping, 0, "next: relay run\n")
+	s.do("setup"+s.mapping, 0, "next: relay run  # to try it")
 	s.deliver("")
 	s.do("setup", 0, "table public.events exists")
 	s.do("verify", 0, s.StreamName)

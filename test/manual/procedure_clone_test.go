@@ -104,7 +104,7 @@ func (p *production) deliversAsCopy(recipe []string, slot, streamName string) {
 	p.t.Helper()
 	for _, line := range recipe {
 		if strings.HasPrefix(line, "relay accept") {
-			line += " --yes"
+			line = strings.Replace(line, "relay accept", "relay accept --yes", 1)
 		}
 		p.succeeds(line)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/quote"
 )
 
@@ -84,7 +85,8 @@ func (j *journal) writeStream(s streamReport) {
 func (j *journal) writeMissing(stream, service, missing string) {
 	if j.due("missing", stream, service, missing) {
 		j.log.Warn("a service lacks JetStream consumers", "code", finding.ConsumerMissing,
-			"stream", stream, "consumer", service, "missing", missing, "fix", "start the service, which creates them again")
+			"stream", stream, "consumer", service, "missing", missing,
+			"fix", "start the service, which creates them again; "+human.NewConsumer)
 	}
 }
 

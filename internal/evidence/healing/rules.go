@@ -16,6 +16,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/relay/relay/internal/text/human"
 )
 
 // Limits of the rules.
@@ -83,6 +85,10 @@ const fixRepair = "relay repair  # shows its plan, and asks"
 
 // Judge returns the first rule that applies.
 func Judge(f Facts) Refusal {
+	renumber := ""
+	if f.RenumberSQL != "" {
+		renumber = lines("give the rows with a reused id new ids, "+human.OnlyUpdated+":", f.RenumberSQL)
+	}
 	for _, r := range []struct {
 		applies bool
 		Refusal
@@ -105,7 +111,8 @@ func Judge(f Facts) Refusal {
 		{f.RolledBack > 0 && f.Restored, Refusal{
 			Restore, fmt.Sprintf("the stream has had up to %d events that this database lacks, and no failover explains them: "+
 				"this is a restore or a clone, or their rows were deleted", f.RolledBack),
-			lines("give a clone its own stream; after a restore:", f.AdvanceSQL, f.RenumberSQL, fixRepair),
+			lines("give a clone its own stream; after a restore, first follow docs/maintenance.md#restore-a-backup, then:",
+				f.AdvanceSQL, renumber, fixRepair),
 		}},
 		{f.RolledBack > 0 && f.Lag > mostLag, Refusal{
 			Restore, fmt.Sprintf("this server lacks up to %d stored events, which span %s: "+
@@ -114,11 +121,11 @@ func Judge(f Facts) Refusal {
 			lines("give a clone its own stream",
 				"after a restore or a recovery, first follow docs/maintenance.md#restore-a-backup",
 				"after a failover, make sure that the former primary stays down",
-				"then, unless it is a clone:", f.AdvanceSQL, f.RenumberSQL, fixRepair),
+				"then, unless it is a clone:", f.AdvanceSQL, renumber, fixRepair),
 		}},
 		{f.RolledBack > 0 && f.Reissue, Refusal{
 			Reissue, fmt.Sprintf("the failover has rolled back up to %d stored events, whose numeric ids can be issued again", f.RolledBack),
-			lines(cmp.Or(f.AdvanceSQL, "make sure that no new row gets one of the ids that relay verify --json lists"), f.RenumberSQL, fixRepair),
+			lines(cmp.Or(f.AdvanceSQL, "make sure that no new row gets one of the ids that relay verify --json lists"), renumber, fixRepair),
 		}},
 		{f.Removed > 0, Refusal{
 			Removed, fmt.Sprintf("the stream has lost %d events that it had stored", f.Removed),
@@ -126,7 +133,7 @@ func Judge(f Facts) Refusal {
 		}},
 		{f.Reused > 0, Refusal{
 			Reused, fmt.Sprintf("%d events have the id of another stored event", f.Reused),
-			lines(cmp.Or(f.RenumberSQL, "insert them again with new ids; relay verify --json names them"), fixRepair),
+			lines(cmp.Or(renumber, "insert them again with new ids, "+human.OnlyUpdated+"; relay verify --json names them"), fixRepair),
 		}},
 		{f.Poison > 0, Refusal{
 			Poison, fmt.Sprintf("%d events can never be stored, and --on-poison is halt", f.Poison),

@@ -10,6 +10,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/sqlfix"
 	"github.com/relay/relay/slot"
 )
@@ -122,7 +123,10 @@ func Unpublished(ctx context.Context, conn *pgx.Conn, cfg slot.Config, catalog s
 		if isCompared || t.Member || !isOutbox {
 			continue
 		}
-		s := Skipped{Text: fmt.Sprintf("table %s is not in the publication, and was not compared", t.Name), Fix: "relay slot create"}
+		s := Skipped{
+			Text: fmt.Sprintf("table %s is not in the publication, and was not compared", t.Name),
+			Fix:  human.Commented("relay slot create", human.BesideJob),
+		}
 		if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+t.Name.SQL()+")").Scan(&s.Rows); err != nil {
 			s.Rows = true // it may have some
 		}

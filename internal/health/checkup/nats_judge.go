@@ -148,8 +148,8 @@ func (j *natsJudge) noStream() {
 	case notOwnStream(err):
 		j.Unknown("stream", "not checked: %v", err)
 	case errors.Is(err, stream.ErrStreamMissing):
-		j.Add(finding.Fail, "stream", finding.StreamMissing,
-			cmp.Or(j.Restore, "relay setup"), "stream %s does not exist", j.StreamName)
+		fix := cmp.Or(j.Restore, human.Commented("relay setup", human.LostStream))
+		j.Add(finding.Fail, "stream", finding.StreamMissing, fix, "stream %s does not exist", j.StreamName)
 	default:
 		j.List = append(j.List, finding.Of("stream", err))
 	}

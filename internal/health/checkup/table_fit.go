@@ -8,6 +8,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/setup/fit"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 )
@@ -26,6 +27,9 @@ func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postg
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		examined := fit.Examine(ctx, conn, t.cfg, s.seen)
 		t.addFit(examined, o)
+		if examined.Fresh && examined.HasRows() { // something else may be publishing those rows
+			r.fixes.SetupCaveat = human.BesideJob
+		}
 		if nats.Stream != nil {
 			t.found = append(t.found, examined.CheckSubjects(ctx, *nats.Stream)...)
 		}

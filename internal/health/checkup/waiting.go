@@ -69,8 +69,9 @@ func waitingRowsFix(only slot.Config) string {
 		tables = append(tables, human.Flag{Name: "table", Value: t.String()})
 	}
 	command := func(name string) string { return human.Complete(only.Command(name), tables) } // Command omits the default table
-	return command("relay slot create") + "\n" +
-		command("relay repair") + " --where true --dry-run  # without --dry-run it sends the rows that exist by then\n" +
+	return human.Commented(command("relay slot create"), human.BesideJob) + "\n" +
+		command("relay repair") + " --where true --dry-run  # without --dry-run it sends the rows that exist by then, " +
+		"which can take effect twice if a polling job has sent them\n" +
 		"or, to abandon those rows instead of sending them:\n" + command("relay accept")
 }
 

@@ -51,6 +51,11 @@ func (r *Report) Proposes(f finding.Finding) bool {
 	return f.Fix != "" && (f.Fix == r.Setup || f.Fix == r.entry)
 }
 
+// HasRows reports whether the sample of any table has a row.
+func (r *Report) HasRows() bool {
+	return slices.ContainsFunc(r.samples, func(s *sample) bool { return s.rows > 0 })
+}
+
 // command returns the relay setup for a proposal. A subject that another database's relay makes necessary takes
 // precedence.
 func (r *Report) command(p *proposal) string { return human.Complete(r.setup(p.layout), p.flags()) }

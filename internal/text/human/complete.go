@@ -55,18 +55,28 @@ type Fixes struct {
 	// Setup stands for every relay setup among the fixes, since one run creates all that is missing. If it is empty,
 	// the first of them does.
 	Setup string
+	// SetupCaveat is a comment for every relay setup among the fixes; "" for none.
+	SetupCaveat string
 }
 
 // Of returns a fix as it is printed, with its flags added. One run of relay setup creates all that is missing, so every
 // fix that begins with that command is replaced by the same one, f.Setup. If f.Setup is empty, the first such fix sets
 // it.
 func (f *Fixes) Of(fix string) string {
-	first, _, _ := strings.Cut(fix, "\n")
-	if calls := Invocations(first); calls != nil && calls[0].Command == "setup" {
+	if beginsWithSetup(fix) {
 		if f.Setup == "" {
 			f.Setup = fix
 		}
 		fix = f.Setup
 	}
+	if f.SetupCaveat != "" && beginsWithSetup(fix) { // f.Setup can be another command, or a sentence
+		fix = Commented(fix, f.SetupCaveat)
+	}
 	return f.Complete(fix)
+}
+
+func beginsWithSetup(fix string) bool {
+	first, _, _ := strings.Cut(fix, "\n")
+	calls := Invocations(first)
+	return calls != nil && calls[0].Command == "setup"
 }
