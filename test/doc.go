@@ -27,6 +27,7 @@
 //
 //	releases   the table of releases, and programs that are built from them
 //	truth      the judge of delivery, which shares no code with relay
+//	harms      the rule that a printed command names its harm, which the helpers apply to each command's output
 //	setups     the set-ups that oracle and failover draw
 //	reference  reads the manual, generates docs/reference, and has the checks of the manual that need no server
 //

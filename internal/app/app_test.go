@@ -12,6 +12,7 @@ import (
 
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harms"
 )
 
 // result is what one invocation left behind.
@@ -20,12 +21,14 @@ type result struct {
 	stdout, stderr string
 }
 
-// relay runs the whole program in this process. args are split at blanks; more follow as they are.
+// relay runs the whole program in this process. args are split at blanks; more follow as they are. The test fails
+// if the output has a risky command without its warning.
 func relay(t *testing.T, environ []string, args string, more ...string) result {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
 	all := append(append([]string{"relay"}, strings.Fields(args)...), more...)
 	code := Run(sandbox.Patient(t), all, &stdout, &stderr, environ)
+	harms.Check(t, all[1:], code, stdout.String(), stderr.String())
 	return result{code, stdout.String(), stderr.String()}
 }
 

@@ -28,6 +28,8 @@ type billing struct {
 	consumer jetstream.Consumer
 	name     string
 	handle   jetstream.Stream // for Config.Stream
+
+	withoutHold bool // an aggregate's later events overtake its dead letter
 }
 
 func newBilling(w *world, database string, cfg jetstream.ConsumerConfig) *billing {
@@ -59,7 +61,7 @@ func (b *billing) serve(refused string) (stop func()) {
 	b.t.Cleanup(running.Wait)
 	running.Go(func() {
 		err := inbox.Run(ctx, inbox.Config{
-			Consumer: b.consumer, Stream: b.handle, DB: b.pool, Name: b.name, Hold: true, Log: sandbox.Logger(b.t),
+			Consumer: b.consumer, Stream: b.handle, DB: b.pool, Name: b.name, Hold: !b.withoutHold, Log: sandbox.Logger(b.t),
 			Handle: func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 				if m.ID == refused {
 					return inbox.ErrPermanent

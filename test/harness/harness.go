@@ -19,6 +19,7 @@ import (
 	"github.com/relay/relay/internal/app"
 	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harms"
 	"github.com/relay/relay/test/rig"
 )
 
@@ -226,6 +227,7 @@ func (w *World) Do(command ...string) (code int, stdout, stderr string) {
 	if strings.Contains(out.String()+errs.String(), w.password) {
 		w.t.Errorf("relay %s showed the password", strings.Join(command, " "))
 	}
+	harms.Check(w.t, command, code, out.String(), errs.String())
 	return code, out.String(), errs.String()
 }
 
