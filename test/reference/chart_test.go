@@ -102,10 +102,10 @@ text { font: 13px Helvetica, Arial, sans-serif; fill: #1f2328 }
 `
 
 // chart is the body of an SVG under construction. Each y is the baseline of a line of text.
-type chart struct{ strings.Builder }
+type chart struct{ svg strings.Builder }
 
 func (c *chart) text(x, y int, class, text string) {
-	fmt.Fprintf(c, `<text x="%d" y="%d" class="%s">%s</text>`+"\n", x, y, class, html.EscapeString(text))
+	fmt.Fprintf(&c.svg, `<text x="%d" y="%d" class="%s">%s</text>`+"\n", x, y, class, html.EscapeString(text))
 }
 
 // bars draws a bar for each row, from the line y down. They begin at zero, and the highest figure has the longest bar.
@@ -117,7 +117,8 @@ func (c *chart) bars(x, y int, rows []string, figures []float64) {
 		}
 		width := max(1, longestBar*figure/slices.Max(figures)) // a narrower bar would look like none
 		top := y - barHeight + 2
-		fmt.Fprintf(c, `<rect x="%d" y="%d" width="%.1f" height="%d" class="%s"/>`+"\n", x, top, width, barHeight, class)
+		fmt.Fprintf(&c.svg, `<rect x="%d" y="%d" width="%.1f" height="%d" class="%s"/>`+"\n",
+			x, top, width, barHeight, class)
 		c.text(x+int(width)+6, y, "figure", strconv.FormatFloat(figure, 'f', -1, 64))
 		y += lineHeight
 	}
@@ -164,7 +165,7 @@ func drawChart(t *testing.T, page string) string {
 		`<svg xmlns="http://www.w3.org/2000/svg" ` + size + ">\n" +
 		chartStyle +
 		`<rect width="100%" height="100%" rx="6" class="background"/>` + "\n" +
-		body.String() +
+		body.svg.String() +
 		"</svg>\n"
 }
 
