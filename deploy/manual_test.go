@@ -22,12 +22,12 @@ func TestKubectlBlocksCanBePasted(t *testing.T) {
 		}
 		manual += string(text)
 	}
-	startsJob := regexp.MustCompile(`kubectl (?:create job (\S+) --from=cronjob/(\S+)|apply -k \S+/kubernetes(?m:$))`)
-	started := 0
+	startsJob := regexp.MustCompile(`kubectl (?:create job (\S+) --from=cronjob/(\S+)(?:.* \|\n)*.*|apply -k \S+/kubernetes(?m:$))`)
+	started := map[string]bool{} // by template; the setup Job has none
 	for _, block := range regexp.MustCompile("(?s)```.*?```").FindAllString(manual, -1) {
 		for _, start := range startsJob.FindAllStringSubmatch(block, -1) {
-			started++
 			job, template := start[1], start[2]
+			started[template] = true
 			if job == "" {
 				job = m.jobs[0].Name
 			} else if !slices.ContainsFunc(m.templates, func(c batchv1.CronJob) bool { return c.Name == template }) {
@@ -45,7 +45,7 @@ func TestKubectlBlocksCanBePasted(t *testing.T) {
 			}
 		}
 	}
-	if want := len(m.jobs) + len(m.templates); started != want {
-		t.Errorf("the manual starts %d Jobs, and the manifests have %d", started, want)
+	if want := len(m.jobs) + len(m.templates); len(started) != want {
+		t.Errorf("the manual starts %d kinds of Job, and the manifests have %d", len(started), want)
 	}
 }

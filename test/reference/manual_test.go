@@ -60,7 +60,7 @@ func sourceOf(t *testing.T, patterns ...string) string {
 
 func TestBothPackagesHaveTheRunbooksPhrases(t *testing.T) {
 	t.Parallel()
-	_, entry, _ := strings.Cut(read(t, "docs/runbook.md"), "#### A service in Python or TypeScript is stalled")
+	_, entry, _ := strings.Cut(read(t, "docs/runbook.md"), "### A service in Python or TypeScript is stalled")
 	entry, _, _ = strings.Cut(entry, "\n#")
 	rows := regexp.MustCompile("(?m)^\\| `([^`]+)`").FindAllStringSubmatch(entry, -1)
 	if len(rows) == 0 {

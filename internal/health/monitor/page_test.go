@@ -16,6 +16,7 @@ import (
 	"golang.org/x/net/html"
 	"golang.org/x/net/html/atom"
 
+	"github.com/relay/relay/docs"
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/pump"
 )
@@ -207,7 +208,8 @@ func TestRunbookPage(t *testing.T) {
 			t.Errorf("the link to %s is broken", href)
 		}
 	})
-	if len(doc.find("table")) != 5 || answer.Header().Get("Content-Security-Policy") == "" {
+	tables := strings.Count(docs.Runbook, "\n|---")
+	if len(doc.find("table")) != tables || answer.Header().Get("Content-Security-Policy") == "" {
 		t.Errorf("%d tables, %v", len(doc.find("table")), answer.Header())
 	}
 }
