@@ -8,6 +8,7 @@ import (
 	"go/token"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -261,10 +262,11 @@ func TestExplainLeadsOn(t *testing.T) {
 	}
 }
 
-// An alert's name prints the section to which its rule links.
-func TestExplainTakesAlerts(t *testing.T) {
-	t.Parallel()
+// alertLinks returns the runbook_url of each shipped alert, by the alert's name.
+func alertLinks(t *testing.T) map[string]string {
+	t.Helper()
 	rule := regexp.MustCompile(`(?s)- alert: (\w+).*?runbook_url: (\S+)`)
+	links := map[string]string{}
 	for _, file := range []string{"relay.rules.yml", "inbox.rules.yml", "watch.rules.yml"} {
 		text, err := os.ReadFile("../../deploy/prometheus/" + file)
 		alerts := rule.FindAllStringSubmatch(string(text), -1)
@@ -272,15 +274,48 @@ func TestExplainTakesAlerts(t *testing.T) {
 			t.Fatalf("%s has no alerts: %v", file, err)
 		}
 		for _, alert := range alerts {
-			want := alert[2]
-			if _, anchor, found := strings.Cut(want, runbookPage+"#"); found {
-				want, _, _ = strings.Cut(docs.Section(anchor), "\n")
-			}
-			if got := relay(t, nil, "explain "+alert[1]); want == "" || !strings.Contains(got.stdout, want) {
-				t.Errorf("%s does not lead to %q: %+v", alert[1], want, got)
-			}
+			links[alert[1]] = alert[2]
 		}
 	}
+	return links
+}
+
+// An alert's name prints the section to which its rule links.
+func TestExplainTakesAlerts(t *testing.T) {
+	t.Parallel()
+	for alert, want := range alertLinks(t) {
+		if _, anchor, found := strings.Cut(want, runbookPage+"#"); found {
+			want, _, _ = strings.Cut(docs.Section(anchor), "\n")
+		}
+		if got := relay(t, nil, "explain "+alert); want == "" || !strings.Contains(got.stdout, want) {
+			t.Errorf("%s does not lead to %q: %+v", alert, want, got)
+		}
+	}
+}
+
+// An operator reads the answer during an incident. Only a procedure may be longer, because it needs all its steps.
+func TestExplainIsShort(t *testing.T) {
+	t.Parallel()
+	const mostWords = 800
+	names := slices.Collect(maps.Values(codes(t)))
+	names = slices.AppendSeq(names, maps.Keys(alertLinks(t)))
+	for _, name := range names {
+		text := relay(t, nil, "explain "+name).stdout
+		words := len(strings.Fields(text))
+		if words == 0 || words > mostWords && !isOneProcedure(text) {
+			t.Errorf("relay explain %s prints %d words, want 1 to %d", name, words, mostWords)
+		}
+	}
+}
+
+// isOneProcedure reports whether a single numbered list has at least three quarters of a text's words.
+func isOneProcedure(text string) bool {
+	numberedList := regexp.MustCompile(`(?m)^ *1\. .*\n(?:(?: *\d+\. .*| {3,}.*|)\n)*`)
+	lists := numberedList.FindAllString(text, -1)
+	if len(lists) != 1 {
+		return false
+	}
+	return 4*len(strings.Fields(lists[0])) >= 3*len(strings.Fields(text))
 }
 
 func TestLogNamesTheRunbook(t *testing.T) {
