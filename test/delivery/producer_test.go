@@ -1,6 +1,8 @@
 package delivery
 
 import (
+	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -8,6 +10,7 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/fixture"
 	"github.com/relay/relay/test/harness"
+	"github.com/relay/relay/test/reference"
 	"github.com/relay/relay/test/rig"
 )
 
@@ -67,6 +70,34 @@ func TestLeaderWarnsOnceForEachResetOfIDs(t *testing.T) {
 	expectWarnings(s, 1)
 	s.WaitCount(15)
 	harness.Says(t, "verify", s.MustDo("verify"), "a new event with a reused id")
+}
+
+// An ORM's replicas take blocks of ids from another sequence than the column's own, which looks like a reset at each
+// change to a lower block. The runbook's statement ends those warnings, without a restart.
+func TestRunbookEndsTheFalseAlarmOfIDsInBlocks(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := serialScene(t, "bigserial")
+	writeFromBothBlocks := func(n int) {
+		const insert = `INSERT INTO outbox (id, topic, payload) VALUES ($1, 'a', '{}')`
+		s.Exec(insert, 100+n)
+		s.WaitConfirmed()
+		s.AwaitAge(pastTheMargin)
+		s.Exec(insert, 50+n)
+	}
+	writeFromBothBlocks(1)
+	expectWarnings(s, 1)
+
+	s.Exec(regexp.MustCompile("ALTER SEQUENCE [^`]+").FindString(reference.ManualPage(t, "runbook.md")))
+	// The leader's status shows this later change once the leader has inspected the catalog again.
+	s.Exec(fmt.Sprintf(`ALTER PUBLICATION %s SET (publish = 'insert, update')`, s.Text(`SELECT pubname::text FROM pg_publication`)))
+	sandbox.WaitFor(t, harness.Limit, "the leader has inspected the catalog", func() (bool, error) {
+		_, status := harness.Asks(t, s.Relay.Log)("/status")
+		return strings.Contains(status, "publication_more_operations"), nil
+	})
+	writeFromBothBlocks(2)
+	expectWarnings(s, 1)
+	s.WaitCount(7)
 }
 
 func TestLowIDsWithoutAResetRaiseNoWarning(t *testing.T) {
