@@ -46,6 +46,40 @@ func TestProceduresBesideTheFirstQueues(t *testing.T) {
 	})
 }
 
+// The names of reissued ids are stored data since this release, whose three consumers write the same names.
+func TestReissuedIDsOfTheFirstReleaseWithThem(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	old := unpackPackages(t, "0.16.0").python(t)
+	inEachLanguage(t, cases{"dead and handled": func(s *site) { inheritsReissuedIDs(s, old) }})
+}
+
+// inheritsReissuedIDs has the old version handle one reissued id, and leave another as a dead letter. The present
+// version must take the first for a duplicate when it comes again, and give the second its effect once.
+func inheritsReissuedIDs(s *site, old program) {
+	const handled, dead = "1 from orders@7 557323699fa5d08d", "2 from orders@7 557323699fa5d08d"
+	present := s.service
+	s.service = old
+	replica := s.replica()
+	s.publishMsg(committedAt(1, "1", "before"))
+	s.publishMsg(committedAt(1, "2", "before"))
+	s.publishMsg(committedAt(2, "1", "after"))
+	s.awaitIdle()
+	s.retryAll()
+	s.publishMsg(committedAt(2, "2", "after"))
+	s.expectEffects("1", "2", handled)
+	s.expectDead(dead)
+	s.terminate(replica)
+
+	s.service = present
+	s.replica()
+	s.retryAll()
+	s.publishMsg(committedAt(3, "1", "after"))
+	s.publishMsg(committedAt(3, "2", "after"))
+	s.expectEffects("1", "2", handled, dead)
+	s.expectDead()
+}
+
 type releasedPackages struct {
 	releases.Release
 	source releases.Source

@@ -45,7 +45,7 @@ type upgradeCase struct {
 }
 
 // upgradeCases has the cases of relay and package inbox. test/clients has those of the other languages' packages, which
-// alone have added to format 11.
+// alone have added to format 11, and the case of format 12 for all three languages.
 func upgradeCases(r releases.Release, old, present programs) []upgradeCase {
 	// between reports whether r lies between the first release that has a case and the recent ones.
 	between := func(first string) bool { return !r.Is(first) && !r.IsRecent() }
