@@ -28,6 +28,7 @@
 //	releases   the table of releases, and programs that are built from them
 //	truth      the judge of delivery, which shares no code with relay
 //	harms      the rule that a printed command names its harm, which the helpers apply to each command's output
+//	skipped    lists the tests that a run has skipped for want of something
 //	setups     the set-ups that oracle and failover draw
 //	reference  reads the manual, generates docs/reference, and has the checks of the manual that need no server
 //
