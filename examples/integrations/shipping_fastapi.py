@@ -15,7 +15,7 @@ import uvicorn
 from fastapi import FastAPI, Response
 from relay_inbox import serve
 
-from ordering_sqlalchemy import place
+from ordering_sqlalchemy import engine, place
 from shipping_sqlalchemy import ship
 
 logging.basicConfig(level=logging.INFO)
@@ -45,6 +45,7 @@ async def lifespan(_: FastAPI) -> AsyncIterator[None]:
     yield
     stop.set()
     await consumer
+    await engine.dispose()  # asyncpg's connections would fail in the next test's event loop
 
 
 app = FastAPI(lifespan=lifespan)

@@ -26,6 +26,25 @@ func TestFlowWithPytest(t *testing.T) {
 	playFlow(t, sandbox.CopyPython(t), commands, "1 passed")
 }
 
+// Each TestClient has its own event loop, and a connection of asyncpg works only in the loop that has opened it.
+func TestTwoFlowTestsWithAsyncpg(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	o := newOperator(t, python(t, integrations+"flow_test.py", integrations+"shipping_fastapi.py",
+		integrations+"shipping_sqlalchemy.py", integrations+"ordering_sqlalchemy.py"))
+	dir := filepath.Dir(o.service.script)
+	ordering := filepath.Join(dir, "ordering_sqlalchemy.py")
+	before, after, found := strings.Cut(read(t, ordering), "create_async_engine(url)")
+	if !found {
+		t.Fatal("the example creates its engine in another way")
+	}
+	save(t, ordering, before+`create_async_engine(url.set(drivername="postgresql+asyncpg", query={}))`+after)
+	save(t, o.service.script, read(t, o.service.script)+"\ntest_another_order = test_an_order_is_shipped\n")
+	output := harness.Execute(t, dir, "env", "WITH_RELAY=1", "DATABASE_URL="+o.Database,
+		"NATS_URL=nats://shipping:secret@"+o.NATSProxy.Addr(), o.service.interpreter, "-m", "pytest", "flow_test.py")
+	harness.Says(t, "pytest", output, "2 passed")
+}
+
 func TestFlowWithNodeTest(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
