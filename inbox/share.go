@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -54,7 +55,10 @@ func (s *service) share(ctx context.Context, consume func(context.Context, sourc
 	defer s.leave(ctx)
 	var warnedAt time.Time
 	for more := true; more; more = wait(ctx.Done(), beatEvery) {
-		live := s.beat(ctx)
+		live, err := s.beat(ctx)
+		if err != nil && ctx.Err() == nil {
+			s.warnOfFailedBeat(err, tasks[1:])
+		}
 		warnedAt = s.warnOfOtherPartitions(live, warnedAt)
 		live = slices.DeleteFunc(live, s.hasOtherPartitions)
 		rank := slices.Index(live, member{Replica: s.replica, Partitions: len(s.Partitions)})
@@ -95,6 +99,20 @@ func (s *service) warnOfOtherPartitions(live []member, warnedAt time.Time) time.
 	return warnedAt
 }
 
+// warnOfFailedBeat names the partitions that this replica keeps, whose events wait if its pool fails, too. A replica
+// without any has no workers, so nothing else would tell that its spare connection is refused.
+func (s *service) warnOfFailedBeat(reason error, partitions []*task) {
+	var kept []string
+	for i, t := range partitions {
+		if t.stop != nil {
+			kept = append(kept, s.sources[i].info.Name)
+		}
+	}
+	log := s.repeats.of(s.Log, strings.Join(kept, " ")) // other partitions are no repetition
+	log.Warn("a heartbeat has failed, and until one succeeds, this replica keeps its partitions "+
+		"and takes up no other work", "partitions", kept, "reason", reason)
+}
+
 // set starts or stops the task.
 func (t *task) set(ctx context.Context, mine bool, running *sync.WaitGroup) {
 	switch {
@@ -115,13 +133,13 @@ func (s *service) anyHeld(ctx context.Context) (found bool) {
 	return s.db.Do(ctx, statements, nil) == nil && found
 }
 
-// beat writes this replica's heartbeat to inbox_replicas, and returns the live replicas in the order of their ids, or
-// nil after a failure. A replica that cannot reach NATS writes none, so that the others take its partitions.
-func (s *service) beat(ctx context.Context) (live []member) {
+// beat writes this replica's heartbeat to inbox_replicas, and returns the live replicas in the order of their ids. A
+// replica that cannot reach NATS writes none and returns nil, so that the others take its partitions.
+func (s *service) beat(ctx context.Context) (live []member, err error) {
 	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
 	if len(s.Partitions) > 0 && !s.reachesBroker(ctx) {
-		return nil
+		return nil, nil
 	}
 	// Only replicas that read the same JetStream consumers share work. The first consumer stands for all.
 	reads := s.sources[0].info.Stream + " " + s.sources[0].info.Name
@@ -132,10 +150,9 @@ func (s *service) beat(ctx context.Context) (live []member) {
 		return err
 	})
 	if err := s.db.Ask(ctx, statements); err != nil {
-		s.Log.Debug("a heartbeat failed", "reason", err) // the workers tell of a database that is unreachable
-		return nil
+		return nil, err
 	}
-	return live
+	return live, nil
 }
 
 // reachesBroker reports whether JetStream answers a request about one of the partitions. The answer that the partition

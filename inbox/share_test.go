@@ -96,7 +96,7 @@ func TestWhoCountsAsALiveReplica(t *testing.T) {
 			FROM (VALUES (9, 3, 60), (5, 1, -1), (3, 1, -1), (2, 1, 90)) r (replica, partitions, minutes)`,
 			m.name, m.name+" 0")
 		s := m.sharingService(1, func() error { return c.answer })
-		if live := s.beat(t.Context()); !slices.Equal(live, c.want) {
+		if live, err := s.beat(t.Context()); err != nil || !slices.Equal(live, c.want) {
 			t.Errorf("%s: the live replicas are %v, want %v", name, live, c.want)
 		}
 		if c.want == nil {

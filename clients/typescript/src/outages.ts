@@ -15,13 +15,16 @@ import { type Event, labelOf } from "./event.js";
 export class Outages {
   readonly #config: Config;
   readonly #broker: Broker;
+  /** The JetStream consumer that each loop reads. */
+  readonly #durableOf: Map<Database, string>;
   /** The loops that do not consume. Only the first of them logs its outage. */
   readonly #waiting: Set<Database>;
 
-  constructor(config: Config, broker: Broker, databases: Database[]) {
+  constructor(config: Config, broker: Broker, durableOf: Map<Database, string>) {
     this.#config = config;
     this.#broker = broker;
-    this.#waiting = new Set(databases);
+    this.#durableOf = durableOf;
+    this.#waiting = new Set(durableOf.keys());
   }
 
   /**
@@ -34,8 +37,10 @@ export class Outages {
     await this.#broker.checkOpen();
     this.#waiting.add(db);
     const [first] = this.#waiting;
-    const inWork = event ? `; ${labelOf(event)}` : "";
-    if (db === first) this.#config.log.warn(`cannot consume, reconnecting: ${describe(err)}${inWork}`);
+    if (db === first) {
+      const inWork = event ? `; ${labelOf(event)}` : "";
+      this.#config.log.warn(`cannot consume, reconnecting: ${describe(err)}${inWork}${this.#unreadPartitions()}`);
+    }
     db.close();
     await sleep(1000);
   }
@@ -44,5 +49,19 @@ export class Outages {
   resume(db: Database): void {
     this.#waiting.delete(db);
     if (this.#waiting.size === 0) this.#config.log.info(`the consumer ${JSON.stringify(this.#config.name)} is ready`);
+  }
+
+  /**
+   * Returns a clause that names the partitions which no loop reads, or "" if that is none of them or all.
+   *
+   * With too few connections, every replica can be ready and lack the same partition.
+   */
+  #unreadPartitions(): string {
+    const read = new Set<string>();
+    for (const [db, durable] of this.#durableOf) {
+      if (!this.#waiting.has(db)) read.add(durable);
+    }
+    const unread = [...this.#durableOf.values()].filter((durable) => !read.has(durable));
+    return read.size > 0 && unread.length > 0 ? `; this replica does not read ${unread.join(", ")}` : "";
   }
 }

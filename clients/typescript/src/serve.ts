@@ -41,7 +41,8 @@ async function run(config: Config): Promise<void> {
   const consumers = durables.map((durable) => new Consumer(config, broker, durable));
   const consumerOfEachLoop = consumers.flatMap((consumer) => Array<Consumer>(config.concurrency).fill(consumer));
   const databases = consumerOfEachLoop.map(() => new Database(login, config.timeout));
-  const outages = new Outages(config, broker, databases);
+  const durableOf = new Map(databases.map((db, i) => [db, consumerOfEachLoop[i].durable.name]));
+  const outages = new Outages(config, broker, durableOf);
   const checks = new Checks(config, consumers);
   const replica = { config, broker, consumers, checks, outages, backlog: new Backlog() };
   const loops = consumerOfEachLoop.map((consumer, i) => new Loop(replica, consumer, databases[i], { prunes: i === 0 }));

@@ -18,10 +18,11 @@ class Outages:
     The loops share it, and it knows each by its connection.
     """
 
-    def __init__(self, config: Config, broker: Broker, databases: list[Database]) -> None:
+    def __init__(self, config: Config, broker: Broker, durable_of: dict[Database, str]) -> None:
         self._name = config.name
         self._broker = broker
-        self._waiting = list(databases)  # the loops that do not consume; only the first of them logs its outage
+        self._durable_of = durable_of  # the JetStream consumer that each loop reads
+        self._waiting = list(durable_of)  # the loops that do not consume; only the first of them logs its outage
 
     async def pause(self, db: Database, err: Exception, event: Event | None = None) -> None:
         """Log a loop's outage, close its connection to PostgreSQL, and wait a second before its next try.
@@ -32,7 +33,8 @@ class Outages:
         if db not in self._waiting:
             self._waiting.append(db)
         if db is self._waiting[0]:
-            log.warning("cannot consume, reconnecting: %s%s", describe(err), f"; {event.label}" if event else "")
+            in_work = f"; {event.label}" if event else ""
+            log.warning("cannot consume, reconnecting: %s%s%s", describe(err), in_work, self._unread_partitions())
         await db.close()
         await asyncio.sleep(1)
 
@@ -41,3 +43,12 @@ class Outages:
         self._waiting.remove(db)
         if not self._waiting:
             log.info("the consumer %r is ready", self._name)
+
+    def _unread_partitions(self) -> str:
+        """Return a clause that names the partitions which no loop reads, or "" if that is none of them or all.
+
+        With too few connections, every replica can be ready and lack the same partition.
+        """
+        read = {durable for db, durable in self._durable_of.items() if db not in self._waiting}
+        unread = [durable for durable in self._durable_of.values() if durable not in read]
+        return f"; this replica does not read {', '.join(unread)}" if read and unread else ""

@@ -94,7 +94,7 @@ async def _run(config: Config, login: Login, broker: Broker) -> None:
     consumers = [Consumer(config, broker, durable) for durable in config.durables()]
     consumer_of = {Database(login, config.timeout): consumer for consumer in consumers * config.concurrency}
     databases = list(consumer_of)  # one for each loop
-    outages = Outages(config, broker, databases)
+    outages = Outages(config, broker, {db: consumer.durable.name for db, consumer in consumer_of.items()})
     replica = Replica(config, broker, consumers, Checks(config, consumers), outages, Backlog())
     loops = [Loop(replica, consumer_of[db], db, prunes=db is databases[0]) for db in databases]
     try:
