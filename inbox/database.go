@@ -46,14 +46,27 @@ func (s *service) checkDatabase(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return nil
 		case strings.HasPrefix(inboxdb.SQLState(err), accessRuleViolation) && !errors.As(err, new(*inboxdb.LostError)):
-			return fmt.Errorf("%w: %w", ErrTables, err)
+			return tablesError(err)
 		}
 		pause := pauses.NextBackOff()
-		s.repeats.of(s.Log, "").Warn("the database is unreachable, trying again", "reason", err, "pause", pause)
+		s.repeats.of(s.Log, "").Warn("cannot use the database, trying again", "reason", err, "pause", pause)
 		if !wait(ctx.Done(), pause) {
 			return nil
 		}
 	}
+}
+
+// notAllowed is the SQLSTATE of a missing privilege.
+const notAllowed = "42501"
+
+// tablesError returns the ErrTables for a statement that PostgreSQL has refused. If a privilege is missing, it also
+// links to the grants, which the statements of DDL do not include.
+func tablesError(refusal error) error {
+	const grants = "https://github.com/relay/relay/blob/main/docs/production.md#6-prepare-the-consumers"
+	if inboxdb.SQLState(refusal) == notAllowed {
+		return fmt.Errorf("%w: %w; for the grants that this role needs, see %s", ErrTables, refusal, grants)
+	}
+	return fmt.Errorf("%w: %w", ErrTables, refusal)
 }
 
 // inspect is one attempt of checkDatabase. It records in s which tables the database has, and refuses a database that

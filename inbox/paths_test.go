@@ -88,7 +88,7 @@ func TestOutageCountsOnNoKind(t *testing.T) {
 		m.untilBackend(`wait_event = 'relation'`)
 
 		m.lockOut(role)
-		r.log.wait(m.t, "the database is unreachable")
+		r.log.wait(m.t, "cannot use the database")
 		m.must(blocker.Rollback(m.t.Context()))
 		m.exec(`ALTER ROLE ` + role + ` LOGIN`)
 		m.settled()

@@ -66,7 +66,7 @@ func (r *runner) awaitDatabase(ctx context.Context, lost *inboxdb.LostError, sin
 	pauses := newPauses(serverFirstPause, databaseMaxPause)
 	return r.db.Await(ctx, lost, since, func(reason error) bool {
 		pause := pauses.NextBackOff()
-		r.repeatedLog().Warn("the database is unreachable, trying again", "reason", reason, "pause", pause)
+		r.repeatedLog().Warn("cannot use the database, trying again", "reason", reason, "pause", pause)
 		return wait(r.ending, pause)
 	})
 }

@@ -254,7 +254,7 @@ func untilUp(ctx context.Context, log *slog.Logger, server string, down func(err
 			return err
 		}
 		pause := pauses.NextBackOff()
-		lines.of(log, "").Warn("a server is unreachable, trying again", "server", server, "reason", err, "pause", pause)
+		lines.of(log, "").Warn("cannot use a server, trying again", "server", server, "reason", err, "pause", pause)
 		if !wait(ctx.Done(), pause) {
 			return err
 		}

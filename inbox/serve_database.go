@@ -66,14 +66,14 @@ func ensureTables(ctx context.Context, db DB, name string, log *slog.Logger) (cr
 	if inboxdb.LoginFailed(err) { // its SQLSTATE is about the login, not about the tables
 		return false, err
 	}
-	const notAllowed, noSchema = "42501", "3F000"
+	const noSchema = "3F000"
 	code := inboxdb.SQLState(err)
 	if refusedByServer := code != ""; refusedByServer && hadFirstTable {
 		log.Warn("some of the inbox's tables are missing and could not be created: relay outbox ddl --inbox prints them", "reason", err)
 		return false, nil
 	}
 	if code == notAllowed || code == noSchema {
-		return false, fmt.Errorf("%w: %w", ErrTables, err)
+		return false, tablesError(err)
 	}
 	return false, err
 }

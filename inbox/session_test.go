@@ -94,7 +94,7 @@ func TestRunDatabaseAway(t *testing.T) {
 			close(away)
 			since := time.Now()
 			sandbox.WaitFor(t, limit, "longer than the ack wait", func() (bool, error) { return time.Since(since) > 1500*time.Millisecond, nil })
-			r.log.wait(t, "the database is unreachable, trying again")
+			r.log.wait(t, "cannot use the database, trying again")
 			if err := m.pgProxy.Refuse(t.Context(), false); err != nil {
 				t.Fatal(err)
 			}
@@ -102,7 +102,7 @@ func TestRunDatabaseAway(t *testing.T) {
 			if dead := m.dead(); len(dead) > 0 {
 				t.Errorf("dead: %+v", dead)
 			}
-			if n := strings.Count(r.log.String(), "the database is unreachable"); n > 20 {
+			if n := strings.Count(r.log.String(), "cannot use the database"); n > 20 {
 				t.Errorf("%d lines about one outage", n)
 			}
 		})

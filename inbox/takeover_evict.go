@@ -119,7 +119,6 @@ func (r *runner) evict(ctx context.Context, statement string, args ...any) {
 	var ended int
 	statements := &pgx.Batch{}
 	statements.Queue(statement, args...).QueryRow(func(row pgx.Row) error { return row.Scan(&ended) })
-	const notAllowed = "42501"
 	err := r.db.Ask(question, statements)
 	switch {
 	case inboxdb.SQLState(err) == notAllowed:

@@ -50,7 +50,7 @@ func (m *consumerWorld) expectDead(id string, attempts int, reason string) {
 // for an outage.
 func (m *consumerWorld) untilSettledOrBlamed(r *running) {
 	m.t.Helper()
-	blame := regexp.MustCompile(`the database is unreachable.*SQLSTATE`)
+	blame := regexp.MustCompile(`cannot use the database.*SQLSTATE`)
 	sandbox.WaitFor(m.t, limit, "an event is dead", func() (bool, error) {
 		if blame.MatchString(r.log.String()) {
 			m.t.Fatal("the log blames the database")

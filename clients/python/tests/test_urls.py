@@ -26,18 +26,24 @@ def test_a_database_url_becomes_parameters(url: str, want: dict[str, str]) -> No
 
 
 @pytest.mark.parametrize(
-    "url",
+    ("url", "cause"),
     [
-        pytest.param(None, id="an unset variable"),
-        pytest.param("", id="an empty variable"),
-        pytest.param(f"mysql://me:{SECRET}@db/shop", id="another scheme"),
-        pytest.param(f"postgres://me:p@{SECRET}@db/shop", id="an @ in the password"),
-        pytest.param(f"postgres://me:p/{SECRET}@db/shop", id="a slash in the password"),
-        pytest.param(f"postgres://me:%{SECRET}@db/shop", id="a percent sign in the password"),
+        pytest.param(None, "empty", id="an unset variable"),
+        pytest.param("", "empty", id="an empty variable"),
+        pytest.param(f"mysql://me:{SECRET}@db/shop", "scheme", id="another scheme"),
+        pytest.param(f"postgresql+asyncpg://me:{SECRET}@db/shop?ssl=require", "scheme", id="SQLAlchemy's scheme"),
+        pytest.param(f"postgresql://me:{SECRET}@db/shop?ssl=require", "sslmode", id="a parameter of asyncpg"),
+        pytest.param(f"postgres://db/shop?password=p&{SECRET}=x", "sslmode", id="an & in the password's parameter"),
+        pytest.param(f"host=db password={SECRET} ssl=require", "keywords", id="a keyword that libpq lacks"),
+        pytest.param(f"postgres://me:p@{SECRET}@db/shop", "password", id="an @ in the password"),
+        pytest.param(f"postgres://me:p/{SECRET}@db/shop", "password", id="a slash in the password"),
+        pytest.param(f"postgres://me:p/q?{SECRET}@db/shop", "password", id="a slash and a ? in the password"),
+        pytest.param(f"postgres://me:%{SECRET}@db/shop", "password", id="a percent sign in the password"),
+        pytest.param(f"postgres://me:%{SECRET}@db/shop?sslmode=require", "password", id="the same before a query"),
     ],
 )
-def test_a_malformed_database_url_is_refused_without_quoting_it(url: str | None) -> None:
-    with pytest.raises(ValueError, match="^database_url: want postgres://") as refusal:
+def test_a_malformed_database_url_is_refused_without_quoting_it(url: str | None, cause: str) -> None:
+    with pytest.raises(ValueError, match=f"^database_url: want postgres://.*{cause}") as refusal:
         _login._parameters_of(url)
     assert_hides_secret(refusal.value)
 
@@ -88,6 +94,11 @@ def test_a_malformed_nats_url_is_refused_without_quoting_it(urls: str | None) ->
     with pytest.raises(ValueError, match="^nats_url: want nats://") as refusal:
         _broker._parameters_of(urls)
     assert_hides_secret(refusal.value)
+
+
+def test_the_scheme_of_a_nats_url_is_named_as_the_cause() -> None:
+    with pytest.raises(ValueError, match="no other scheme$"):
+        _broker._parameters_of(f"http://me:{SECRET}@a:1")
 
 
 def assert_hides_secret(err: Exception) -> None:

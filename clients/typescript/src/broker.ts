@@ -8,6 +8,7 @@ import {
   InvalidArgumentError,
   type NatsConnection,
   type NodeConnectionOptions,
+  RequestError,
 } from "@nats-io/transport-node";
 import { type Config, defined } from "./config.js";
 import { describe } from "./errors.js";
@@ -46,6 +47,9 @@ export class Broker {
   async request<T>(api: string, body?: object): Promise<T> {
     const payload = body ? JSON.stringify(body) : "";
     const reply = await this.client.request(`$JS.API.${api}`, payload, { timeout: 5000 }).catch((cause: unknown) => {
+      if (cause instanceof RequestError && cause.isNoResponders()) {
+        throw new Error(`no server takes ${api}: JetStream is not enabled, or not available yet`);
+      }
       throw new Error(`NATS does not answer ${api}`, { cause });
     });
     const answer = reply.json<T & { error?: ApiError }>();
@@ -85,8 +89,11 @@ export function optionsOf(urls: string): NodeConnectionOptions {
   for (const text of urls.split(",")) {
     const url = URL.parse(text.includes("://") ? text : `nats://${text.trim()}`);
     const hasAddress = url?.host && !(url.pathname + url.search + url.hash).includes("@");
-    if (!hasAddress || !["nats:", "tls:"].includes(url.protocol)) {
+    if (!hasAddress) {
       throw new TypeError("natsUrl: want nats://HOST:PORT, or several with commas; percent-encode a password");
+    }
+    if (!["nats:", "tls:"].includes(url.protocol)) {
+      throw new TypeError("natsUrl: want nats:// or tls://, and no other scheme");
     }
     servers.push(url.host);
     if (url.protocol === "tls:") options.tls = {};

@@ -216,7 +216,7 @@ async function send(client: pg.Client, text: string, values: unknown[] = []): Pr
     hangUp(client);
     throw new Error(
       `PostgreSQL has not answered for ${DEADLINE / 1000} s: ` +
-        "it is away, or waits for a lock, a deferred trigger or a synchronous standby",
+        "it is away, or waits for a lock, a deferred trigger, a synchronous standby or a pooler's free session",
     );
   });
   return Array.isArray(results) ? results.at(-1) : results;

@@ -58,12 +58,17 @@ export function urlsOf(text: string): string[] {
  * pg takes only one host in a URL. An @ in the path is the rest of a password, which the log must not show.
  */
 function urlForEachHost(url: string): string[] {
+  if (!/^postgres(ql)?:\/\//.test(url)) throw malformed("with no other scheme, and without spaces");
   const parts = /^(postgres(?:ql)?:\/\/(?:[^/?#]*@)?)([^/?#@]*)((?:\/[^?#@]*)?(?:\?.*)?)$/.exec(url);
   const hosts = parts?.[2].split(",") ?? [];
   if (!parts || !hosts.every((host) => URL.canParse(`postgres://${host}`))) {
-    throw new TypeError("databaseUrl: want postgres://USER:PASSWORD@HOST/DATABASE, with a percent-encoded password");
+    throw malformed("with a percent-encoded password");
   }
   return hosts.map((host) => parts[1] + host + parts[3]);
+}
+
+function malformed(advice: string): TypeError {
+  return new TypeError(`databaseUrl: want postgres://USER:PASSWORD@HOST/DATABASE, ${advice}`);
 }
 
 async function connectToPrimary(urls: string[]): Promise<pg.Client> {
@@ -80,7 +85,7 @@ async function connectToPrimary(urls: string[]): Promise<pg.Client> {
     }
     hangUp(client);
   }
-  throw new Error(`no host of the database accepts writes: ${failures.join("; ")}`);
+  throw new Error(`cannot use PostgreSQL: ${failures.join("; ")}`);
 }
 
 async function acceptsWrites(client: pg.Client): Promise<boolean> {

@@ -14,8 +14,11 @@ const USE_ITS_SCHEMA = `SELECT set_config('search_path', relnamespace::regnamesp
   WHERE oid = to_regclass('processed_events')`;
 const INSERT = "INSERT INTO processed_events (consumer, event_id) VALUES ($1, $2) ON CONFLICT";
 const DROPPED = "https://github.com/relay/relay/blob/main/docs/runbook.md#the-inboxs-tables-were-dropped";
+const GRANTS = "https://github.com/relay/relay/blob/main/docs/production.md#6-prepare-the-consumers";
 const HELP = "https://github.com/relay/relay/blob/main/docs/reference/inbox.md#a-table-of-your-own";
 const NO_SUCH_KEY = "42P10";
+const NO_PRIVILEGE = "42501";
+const NO_SCHEMA = "3F000";
 
 /**
  * Creates the inbox's missing tables, and throws a SetupError if processed_events cannot hold the claims.
@@ -53,16 +56,26 @@ async function create(db: Database, missing: string, isNew: boolean): Promise<vo
     else await db.queryWithoutDeadline(DDL); // a large table may get an index
   } catch (err) {
     if (!isLasting(err)) throw err;
-    throw new SetupError(
-      `missing tables: ${missing}; check the search_path, or run \`relay outbox ddl --inbox\` as a migration, ` +
-        `because this role cannot create them: ${err.message}`,
+    throw new SetupError(`missing tables: ${missing}; ${whyNotCreated(err)}`);
+  }
+}
+
+/** Says why PostgreSQL has refused to create the tables, and what to do about it. */
+function whyNotCreated({ code, message }: pg.DatabaseError): string {
+  if (code === NO_SCHEMA) return `the search_path has no schema that exists and that this role may use: ${message}`;
+  if (code === NO_PRIVILEGE) {
+    return (
+      `this role cannot create them: ${message}; check the search_path, ` +
+      `or run \`relay outbox ddl --inbox\` as a migration, and give this role the grants of ${GRANTS}`
     );
   }
+  return `PostgreSQL refuses to create them: ${message}; see ${HELP}`;
 }
 
 /**
  * Says what is wrong with processed_events, if anything, by inserting two trial claims.
  *
+ * It throws a SetupError if the role lacks a privilege, which is no fault of the table.
  * Claiming one id twice would not test the key: now() stands still, so a key with processed_at would pass.
  */
 async function faultOfClaims(db: Database, name: string): Promise<string | undefined> {
@@ -73,6 +86,9 @@ async function faultOfClaims(db: Database, name: string): Promise<string | undef
     return otherService.rowCount === 1 ? undefined : "has a key without consumer, so it would skip events";
   } catch (err) {
     if (!isLasting(err)) throw err;
+    if (err.code === NO_PRIVILEGE) {
+      throw new SetupError(`this role may not claim an event: ${err.message}; for its grants, see ${GRANTS}`);
+    }
     return err.code === NO_SUCH_KEY ? "has no unique key on (consumer, event_id)" : `refuses a claim: ${err.message}`;
   }
 }

@@ -43,6 +43,17 @@ describe("a malformed databaseUrl is refused without quoting it", () => {
   }
 });
 
+describe("a wrong scheme is named as the cause", () => {
+  const cases = {
+    "SQLAlchemy's": () => urlsOf(`postgresql+asyncpg://me:${SECRET}@db/shop`),
+    "none, as in libpq's keywords": () => urlsOf(`host=db password=${SECRET}`),
+    "a WebSocket's": () => optionsOf(`wss://me:${SECRET}@a:1`),
+  };
+  for (const [name, parse] of Object.entries(cases)) {
+    test(name, () => assertRefused(parse, /scheme/));
+  }
+});
+
 describe("natsUrl becomes the client's options", () => {
   const cases: [name: string, text: string, want: object][] = [
     ["one server", "nats://a:4222", { servers: ["a:4222"] }],

@@ -44,6 +44,8 @@ class Broker:
             raise nats.errors.Error(
                 f"NATS does not answer {api}: it is away, or refuses this stream and name"
             ) from None
+        except nats.errors.NoRespondersError:
+            raise nats.errors.Error(f"no server takes {api}: JetStream is not enabled, or not available yet") from None
         answer = json.loads(reply.data)
         if error := answer.get("error"):
             raise APIError(error.get("code"), f"{api}: {error.get('description')}", error.get("err_code"))
@@ -119,8 +121,10 @@ def _parameters_of(urls: object) -> dict[str, Any]:
             has_address = url.hostname and url.port != 0 and "@" not in url.path + url.query + url.fragment
         except ValueError:
             raise malformed from None
-        if not has_address or url.scheme not in ("nats", "tls", "ws", "wss"):
+        if not has_address:
             raise malformed
+        if url.scheme not in ("nats", "tls", "ws", "wss"):
+            raise ValueError("nats_url: want nats://, tls://, ws:// or wss://, and no other scheme")
         parameters["servers"].append(url.geturl())
         if url.username and url.password:  # the client does not decode them
             parameters |= {"user": unquote(url.username), "password": unquote(url.password)}

@@ -205,6 +205,6 @@ async def _send(connection: Connection, sql: str, values: Values = (), *, quote:
     if is_late:
         raise TimeoutError(
             f"PostgreSQL has not answered for {_DEADLINE_SECONDS} s: "
-            "it is away, or waits for a lock, a deferred trigger or a synchronous standby"
+            "it is away, or waits for a lock, a deferred trigger, a synchronous standby or a pooler's free session"
         )
     return await cursor.set_result(-1)

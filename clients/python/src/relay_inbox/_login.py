@@ -90,14 +90,35 @@ async def _call_in_thread(function: Callable[[], object]) -> object:
 
 def _parameters_of(url: object) -> dict[str, Any]:
     """Turn a database URL into psycopg's parameters, with defaults, or raise ValueError if it is malformed."""
-    malformed = ValueError("database_url: want postgres://USER:PASSWORD@HOST/DATABASE, with a percent-encoded password")
-    if not (isinstance(url, str) and url):
-        raise malformed
+    text = url if isinstance(url, str) else ""
+    parameters = _parse(text.strip()) if text else None
+    if parameters is None:
+        raise ValueError(f"database_url: want postgres://USER:PASSWORD@HOST/DATABASE, {_advice_for(text.strip())}")
+    return _DEFAULTS | parameters
+
+
+def _parse(url: str) -> dict[str, Any] | None:
+    """Return the parameters that libpq reads in a URL, or None if it refuses or misreads the URL."""
     try:
-        parameters = conninfo_to_dict(url.strip())
+        parameters = conninfo_to_dict(url)
     except (psycopg.Error, ValueError):
-        raise malformed from None
+        return None
     # An unescaped @ or / moves a part of the password into these, which the log would show.
     if any("@" in str(parameters.get(key, "")) for key in ("host", "port", "dbname")):
-        raise malformed
-    return _DEFAULTS | parameters
+        return None
+    return parameters
+
+
+def _advice_for(url: str) -> str:
+    """Say which part of a malformed URL to change. Even a parameter's name can be a part of the password."""
+    if not url:
+        return "but it is empty or no string"
+    if "://" not in url:
+        return "or only libpq's keywords, as in host=HOST dbname=DATABASE"
+    if not url.startswith(("postgres://", "postgresql://")):
+        return "with no other scheme, and without a driver such as +asyncpg"
+    address, _, query = url.partition("?")
+    is_query_at_fault = "@" not in query and _parse(address) is not None  # an @ there can be the end of a password
+    if is_query_at_fault:
+        return "with only libpq's parameters, such as sslmode=require for ssl=require, and percent-encoded values"
+    return "with a percent-encoded password"

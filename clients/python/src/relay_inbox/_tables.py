@@ -18,11 +18,14 @@ _USE_ITS_SCHEMA = """SELECT set_config('search_path', relnamespace::regnamespace
     WHERE oid = to_regclass('processed_events')"""
 _INSERT = "INSERT INTO processed_events (consumer, event_id) VALUES (%s, %s) ON CONFLICT "
 _DROPPED = "https://github.com/relay/relay/blob/main/docs/runbook.md#the-inboxs-tables-were-dropped"
+_GRANTS = "https://github.com/relay/relay/blob/main/docs/production.md#6-prepare-the-consumers"
 _HELP = "https://github.com/relay/relay/blob/main/docs/reference/inbox.md#a-table-of-your-own"
 
 # The classes of SQLSTATE that are about a table, its schema or a privilege, and so do not pass like an outage.
 _LASTING = ("0A", "22", "23", "3F", "42", "55000", "P0")
 _NO_SUCH_KEY = "42P10"
+_NO_PRIVILEGE = "42501"
+_NO_SCHEMA = "3F000"
 
 
 async def prepare_tables(db: Database, name: str, has_acks: bool) -> None:
@@ -62,15 +65,26 @@ async def _create(db: Database, missing: str, is_new: bool) -> None:
     except psycopg.Error as err:
         if not (err.sqlstate or "").startswith(_LASTING):
             raise
-        raise SetupError(
-            f"missing tables: {missing}; check the search_path, or run `relay outbox ddl --inbox` as a migration, "
-            f"because this role cannot create them: {err.diag.message_primary}"
-        ) from None
+        raise SetupError(f"missing tables: {missing}; {_why_not_created(err)}") from None
+
+
+def _why_not_created(err: psycopg.Error) -> str:
+    """Say why PostgreSQL has refused to create the tables, and what to do about it."""
+    refusal = err.diag.message_primary
+    if err.sqlstate == _NO_SCHEMA:
+        return f"the search_path has no schema that exists and that this role may use: {refusal}"
+    if err.sqlstate == _NO_PRIVILEGE:
+        return (
+            f"this role cannot create them: {refusal}; check the search_path, "
+            f"or run `relay outbox ddl --inbox` as a migration, and give this role the grants of {_GRANTS}"
+        )
+    return f"PostgreSQL refuses to create them: {refusal}; see {_HELP}"
 
 
 async def _fault_of_claims(db: Database, name: str) -> str | None:
     """Say what is wrong with processed_events, if anything, by inserting two trial claims.
 
+    It raises SetupError if the role lacks a privilege, which is no fault of the table.
     Claiming one id twice would not test the key: now() stands still, so a key with processed_at would pass.
     """
     probe = f"probe {secrets.token_hex(6)}"
@@ -80,6 +94,10 @@ async def _fault_of_claims(db: Database, name: str) -> str | None:
     except psycopg.Error as err:
         if err.sqlstate == _NO_SUCH_KEY:
             return "has no unique key on (consumer, event_id)"
+        if err.sqlstate == _NO_PRIVILEGE:
+            raise SetupError(
+                f"this role may not claim an event: {err.diag.message_primary}; for its grants, see {_GRANTS}"
+            ) from None
         if not (err.sqlstate or "").startswith(_LASTING):
             raise
         return f"refuses a claim: {err.diag.message_primary}"
