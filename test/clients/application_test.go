@@ -35,6 +35,12 @@ func TestInAPythonApplication(t *testing.T) {
 		})
 		s.awaitLines(replica, "span INSERT True", 6)
 	})
+	onSite(t, "proxy of a tracer", python(t, "testdata/traced.py"), func(s *site) {
+		s.publish("first", "next")
+		replica := s.replica()
+		s.expectEffects("first", "next")
+		s.awaitLines(replica, "span INSERT INTO effects", 2)
+	})
 }
 
 func TestInATypeScriptApplication(t *testing.T) {

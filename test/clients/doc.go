@@ -16,9 +16,11 @@
 //	resets           serial ids that begin again
 //	subjects         the filter, the start time, and messages without a handler
 //	setup            wrong arguments, and other tables, roles and JetStream consumers
+//	causes           errors that must name their cause: a refused login, a missing grant, a server without JetStream
 //	prune            the deletion of old ids
 //	queues           concurrency, and its rows in inbox_held
 //	partitions       the token {partition:N}, and what a site needs for it
+//	connections      a rollout with fewer connections than partitions
 //	chaos            a seeded run of faults, with replicas of different concurrency
 //	procedure_*      the manual's steps that change a consumer, also beside an earlier release
 //	orms             poolOn and session_on, with transactions that overlap or fail
@@ -27,6 +29,8 @@
 //	libraries        the oldest SQLAlchemy, and the libraries that serve refuses
 //	producers        the manual's inserts with four ORMs
 //	flow             the script and the tests of "In CI"
+//	flow_path        that script with binaries on the PATH
+//	courier          the manual's recipe for waiting for an API
 //	frameworks       the examples of the page on frameworks, with their probes and unit tests
 //	migration_tools  Alembic, Django and drizzle-kit beside the inbox and the outbox
 //	packaging        the wheel and the tarball, and the programs of the manual

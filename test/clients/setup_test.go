@@ -66,8 +66,26 @@ func wrongTables(s *site) {
 		s.expectRows(`SELECT tablename FROM pg_tables WHERE tablename LIKE 'inbox%'`)
 		s.Exec(`DROP TABLE processed_events`)
 	}
+	s.Exec(`CREATE VIEW inbox_dead AS SELECT 1`)
+	s.expectRefusal("missing tables: processed_events, inbox_horizons; PostgreSQL refuses to create them")
 	s.Exec(`ALTER DATABASE ` + fixture.Ident(s.Conn.Config().Database) + ` SET search_path = misspelt`)
-	s.expectRefusal("missing tables: processed_events, inbox_dead, inbox_horizons")
+	s.expectRefusal("missing tables: processed_events, inbox_dead, inbox_horizons; " +
+		"the search_path has no schema that exists and that this role may use")
+}
+
+// The column takes the trial claims, but no UUID. A dead letter for each event would cost them their order.
+func shortColumnForIDs(s *site) {
+	s.Exec(inbox.DDL())
+	s.Exec(`ALTER TABLE processed_events ALTER event_id TYPE varchar(20)`)
+	s.impatientConsumer()
+	ids := fixture.EventIDs(1, 3)
+	s.publish(ids...)
+	replica := s.replica("ATTEMPTS=1")
+	s.awaitLines(replica, "value too long", 2)
+	s.expectDead()
+	s.Exec(`ALTER TABLE processed_events ALTER event_id TYPE text`)
+	s.expectEffects(ids...)
+	s.expectDead()
 }
 
 func wrongConsumers(s *site) {

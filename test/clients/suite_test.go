@@ -47,9 +47,10 @@ func TestTypeScript(t *testing.T) {
 
 func TestGo(t *testing.T) {
 	t.Parallel()
-	runCases(t, program{script: goScript}, 1, effectCases(), cases{
-		"retry fails slowly": retryFailsSlowlyInGo,
-		"pinned replica":     pinnedReplicaKeepsItsEvents,
+	runCases(t, program{script: goScript}, 1, effectCases(), causeCases(), cases{
+		"retry fails slowly":  retryFailsSlowlyInGo,
+		"no spare connection": noSpareConnectionInGo,
+		"pinned replica":      pinnedReplicaKeepsItsEvents,
 	})
 }
 
@@ -68,7 +69,7 @@ func announceSkip(t *testing.T, language, variable string) {
 
 // runSuite runs all cases with a package, and those about effects also with concurrency and with partitions.
 func runSuite(t *testing.T, service program) {
-	runCases(t, service, 1, effectCases(), guardCases(), runtimeCases(), retryCases(), setupCases())
+	runCases(t, service, 1, effectCases(), guardCases(), runtimeCases(), retryCases(), setupCases(), causeCases())
 	t.Run("concurrency 4", func(t *testing.T) {
 		t.Parallel()
 		sandbox.Long(t)
@@ -148,6 +149,14 @@ func effectCases() cases {
 	}
 }
 
+// causeCases are about the words of an error, in all three languages.
+func causeCases() cases {
+	return cases{
+		"refused login":  refusedLogin,
+		"missing grants": missingGrants,
+	}
+}
+
 // guardCases are about effects, too, but Go has other rules for them, which package inbox tests.
 func guardCases() cases {
 	return cases{
@@ -209,6 +218,8 @@ func setupCases() cases {
 		"new subject":               newSubject,
 		"wrong arguments":           wrongArguments,
 		"wrong tables":              wrongTables,
+		"short column for ids":      shortColumnForIDs,
+		"server without JetStream":  serverWithoutJetStream,
 		"wrong consumers":           wrongConsumers,
 		"table in a later schema":   tableInALaterSchema,
 		"SQL_ASCII":                 func(s *site) { otherEncoding(s, "SQL_ASCII") },
@@ -255,6 +266,7 @@ func partitionCases() cases {
 	return cases{
 		"partitions run at once": partitionsRunAtOnce,
 		"stuck partition":        pruneWaitsForEachPartition,
+		"too few connections":    fewerConnectionsThanPartitions,
 		"leftovers":              leftoversOfAnotherNumber,
 		"acks of one partition":  acksOfOnePartition,
 		"refused update":         refusedUpdateOfTheNumber,
