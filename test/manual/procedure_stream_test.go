@@ -85,7 +85,7 @@ func (p *production) losesStream() {
 
 	p.open("maintenance.md", "Recreate a lost stream")
 	_, status := p.run(p.quoted("relay status"))
-	create := regexp.MustCompile(p.quoted("relay setup") + ".*").FindString(status)
+	create := regexp.MustCompile(p.quoted("relay setup") + "[^#\n]*").FindString(status)
 	p.succeeds(create + ` --nats-url "$ADMIN_NATS_URL"`)
 	if after := p.stream().CachedInfo().Config; after.MaxAge != before.MaxAge || after.Replicas != before.Replicas {
 		p.t.Errorf("%s creates a stream with a max_age of %s and %d replicas", create, after.MaxAge, after.Replicas)
