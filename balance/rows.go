@@ -175,6 +175,8 @@ func (c *comparison) reason(a reconcile.Verdict) string {
 	switch {
 	case a.Parked:
 		reason = "relay has left it out, because it could not be stored"
+	case c.SlotGone && c.State.Slot != nil:
+		reason = fmt.Sprintf("slot %q has not delivered it, and no longer can", c.Slot.Slot)
 	case c.SlotGone:
 		reason = fmt.Sprintf("slot %q is gone, and had not delivered it", c.Slot.Slot)
 	}

@@ -36,11 +36,9 @@ func (b *billing) expectEffects(ids ...string) {
 	}
 }
 
-// stopLeader stops a relay once it has confirmed all events, and waits until its walsender has gone.
-func (b *billing) stopLeader(leader *background) {
+// awaitIdleSlot waits until the walsender of a stopped relay has gone.
+func (b *billing) awaitIdleSlot() {
 	b.t.Helper()
-	b.commit()
-	leader.stop()
 	b.await(`NOT active FROM pg_replication_slots WHERE slot_name = '` + b.slot + `'`)
 }
 
@@ -149,8 +147,11 @@ func TestAdviceForALostStream(t *testing.T) {
 	got := relay(t, b.env, "status")
 	shows(t, got, stopFirst)
 	leader.stop()
+	b.awaitIdleSlot()
+	omits(t, relay(t, b.env, "status"), "relay run")
 	got = paste(t, b.env, printed(t, got, "relay setup"))
 	shows(t, got, "start the relays after it")
+	shows(t, relay(t, b.env, "status"), "relay run  # after the repair below")
 	shows(t, b.agreeTo(printed(t, got, "relay repair")), "2 events were sent")
 	b.startRelay()
 
@@ -171,7 +172,9 @@ func TestPlanSaysThatItDropsTheSlot(t *testing.T) {
 	leader, _ := b.startRelay()
 	b.serve("")
 	ids := b.write("delivered")
-	b.stopLeader(leader)
+	b.commit() // waits until the slot has confirmed it
+	leader.stop()
+	b.awaitIdleSlot()
 	b.write("deleted")
 	b.exec(`DELETE FROM outbox`)
 	ids = append(ids, b.write("kept")...)
@@ -182,7 +185,7 @@ func TestPlanSaysThatItDropsTheSlot(t *testing.T) {
 	shows(t, got, "a repair drops the slot, so pending events arrive only if their rows are still in the table")
 	shows(t, b.agreeTo(printed(t, got, "relay repair")), "send 1 event",
 		`drop slot "`+b.slot+`" with its pending events: only those that this plan sends will arrive`,
-		"may be lost: no slot could deliver them")
+		"has not delivered it, and no longer can", "may be lost: no slot could deliver them")
 	b.startRelay()
 	b.expectEffects(append(ids, b.write("later")...)...)
 }

@@ -251,7 +251,7 @@ func TestDoctorText(t *testing.T) {
 	got := relay(t, p.environ(p.as(p.role)), "doctor")
 	for _, want := range []string{
 		"PostgreSQL ", "\n  ok    wal_level               logical\n", "\n  FAIL  stream                  stream " + p.stream + " does not exist\n",
-		"\n        relay setup\n", "1 failed: fix what failed, then run relay doctor again\n",
+		"\n        relay setup  # if the stream was lost", "1 failed: fix what failed, then run relay doctor again\n",
 	} {
 		if !strings.Contains(got.stdout, want) {
 			t.Errorf("no %q in\n%s", want, got.stdout)

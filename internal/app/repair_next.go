@@ -38,11 +38,11 @@ func (r *repair) noteText(report *balance.Report) string {
 	if r.Only != "" {
 		return text + "\n" + r.limitedChoiceText()
 	}
-	abandon := "abandon the others"
+	abandon := "then abandon the others"
 	if report.Count(balance.Unknown) > 0 {
 		abandon += ", and with them the unknown events"
 	}
-	return text + " (true selects all):\n    " + r.c.complete("relay repair --where true") + "\n" +
+	return text + "; this condition selects all:\n    " + r.c.complete("relay repair --where true") + "\n" +
 		"  " + abandon + ":\n    " + r.c.complete("relay accept") + "\n"
 }
 

@@ -82,12 +82,12 @@ func (c tracedConsumer) line(withoutRow bool) (text, fix string) {
 	if c.Retry == "" { // Retry is left empty if one is asked for already
 		text += "; a retry is asked for"
 	}
-	fix = c.showDead + "\n" + c.Retry
+	fix = c.showDead + "\n"
 	if withoutRow && c.Retry != "" {
-		fix += "\nthe outbox has no row: if a failover or a restore has undone the event, do not retry it, " +
-			"but discard it with relay inbox discard"
+		fix += "the outbox has no row: if a failover or a restore has undone the event, do not retry it, " +
+			"but discard it with relay inbox discard\n"
 	}
-	return text, fix
+	return text, fix + c.Retry
 }
 
 // hint says where to look for an event that a consumer has received and not finished. Neither JetStream nor the

@@ -50,11 +50,25 @@ func (q StatusQuery) judge(a *answers) *StatusReport {
 // the stream then only seems to be missing, too.
 func (q StatusQuery) conclude(r *StatusReport, faults finding.List, rightSlot string) {
 	r.Reasons = diagnosis.Diagnose(append(faults, r.Reasons...))
+	putRepairBeforeRun(r.Reasons)
 	fixes := human.Fixes{Complete: q.Typed, Setup: rightSlot}
 	for i := range r.Reasons {
 		r.Reasons[i].Fix = fixes.Of(r.Reasons[i].Fix)
 	}
 	r.Verdict = verdictOf(r.Reasons.Worst())
+}
+
+// putRepairBeforeRun adds a caveat to the advice to start a relay if the slot has a gap. status lists that advice
+// first, but a relay that starts before the repair stores its events before the missing ones.
+func putRepairBeforeRun(reasons finding.List) {
+	if !slices.ContainsFunc(reasons, func(f finding.Finding) bool { return f.Code == finding.SlotGap }) {
+		return
+	}
+	for i, f := range reasons {
+		if f.Code == finding.NoLeader && f.Fix != "" {
+			reasons[i].Fix = human.Commented(f.Fix, "after the repair below, or new events overtake the missing ones")
+		}
+	}
 }
 
 // latestAudit returns the audit's stored summary, combined with the leader's if that has answered.
