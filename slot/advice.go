@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/relay/relay/internal/text/netfault"
 )
 
 // classify reports whether a retry is pointless, and what helps. It decides by SQLSTATE, operation and type, never by
@@ -41,6 +43,10 @@ func classify(err error) (permanent bool, fix string) {
 		return false, "the server's certificate is not trusted: check sslmode and sslrootcert of the database URL"
 	case errors.As(err, new(*fs.PathError)): // its errno would pass for a net.Error
 		return false, ""
+	case netfault.IsDNSOutage(err):
+		return false, netfault.DNSOutageFix
+	case netfault.IsTLSAlert(err):
+		return false, "the server refuses the TLS handshake: check sslcert and sslkey of the database URL, and the server's log"
 	case !connecting && errors.Is(err, context.DeadlineExceeded):
 		return false, "check the network and the server's load, and pg_stat_activity for lock waits"
 	case errors.As(err, new(net.Error)):

@@ -86,7 +86,7 @@ func reason(err error) string {
 		return fmt.Sprintf("%s (SQLSTATE %s)", refusal.Message, refusal.Code)
 	}
 	if dns, ok := errors.AsType[*net.DNSError](err); ok {
-		return fmt.Sprintf("host %s is not known", dns.Name)
+		return lookupReason(dns)
 	}
 	if system, ok := errors.AsType[*os.SyscallError](err); ok {
 		return system.Err.Error()
@@ -98,6 +98,19 @@ func reason(err error) string {
 		err = innermost(err)
 	}
 	return strings.Join(strings.Fields(err.Error()), " ")
+}
+
+// lookupReason tells a host that does not exist from a DNS server that has not answered.
+func lookupReason(dns *net.DNSError) string {
+	switch {
+	case dns.IsNotFound:
+		return fmt.Sprintf("host %s is not known", dns.Name)
+	case dns.IsTimeout:
+		return fmt.Sprintf("the DNS lookup of host %s has timed out", dns.Name)
+	}
+	// What precedes the cause can have a local port, which would make each line of the log different.
+	parts := strings.Split(dns.Err, ": ")
+	return fmt.Sprintf("the DNS lookup of host %s has failed: %s", dns.Name, parts[len(parts)-1])
 }
 
 // innermost unwraps an error to its end. Of joined errors it takes the last one, which is that of the last attempt.

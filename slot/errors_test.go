@@ -72,6 +72,32 @@ func TestClassifyOthers(t *testing.T) {
 	}
 }
 
+// Only a host that does not exist sends the operator to the URL. The errors come through the driver, which wraps them.
+func TestFailedConnectionNamesItsCause(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		err       error
+		text, fix string
+	}{
+		{&net.DNSError{Name: "db1", IsNotFound: true}, "host db1 is not known", "check host"},
+		{&net.DNSError{Name: "db1", IsTimeout: true}, "the DNS lookup of host db1 has timed out", "DNS servers"},
+		{&net.DNSError{Name: "db1", Err: "server misbehaving"}, "the DNS lookup of host db1 has failed: server misbehaving", "DNS servers"},
+		{&net.DNSError{Name: "db1", Err: "read udp a:1->b:53: read: connection refused"}, "the DNS lookup of host db1 has failed: connection refused", "DNS servers"},
+		{&net.OpError{Op: "remote error", Err: errors.New("tls: expired certificate")}, "tls: expired certificate", "sslcert"},
+	} {
+		config, err := pgconn.ParseConfig("host=db1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		config.LookupFunc = func(context.Context, string) ([]string, error) { return nil, c.err }
+		_, err = pgconn.ConnectConfig(t.Context(), config)
+		if got := Explain(err); got.Text != c.text {
+			t.Errorf("%v is reported as %q, want %q", c.err, got.Text, c.text)
+		}
+		wantFix(t, err, false, c.fix)
+	}
+}
+
 func TestClassifyRefusalsOfAServer(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -7,10 +7,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/url"
 	"os"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -18,6 +20,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/limits"
+	"github.com/relay/relay/internal/text/netfault"
 )
 
 const (
@@ -169,6 +172,13 @@ func (c ConnConfig) explain(err, dialErr error, timeout time.Duration) error {
 		fix = "the server has no TLS: use a nats:// URL and no --nats-tls-* flags"
 	case isTLSError(err):
 		fix = tlsFix
+	case isConnectionLimit(err):
+		fix = "the server or the account is at its limit of connections: close some, or raise max_connections"
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.EPIPE), errors.Is(err, syscall.ECONNRESET):
+		// A full server closes so soon that its reason can get lost.
+		fix = "the server has closed the connection, perhaps at its limit of connections: read its log, or check --nats-url"
+	case netfault.IsDNSOutage(err):
+		fix = netfault.DNSOutageFix
 	case errors.As(err, new(*net.DNSError)):
 		fix = "check the host in --nats-url"
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, nats.ErrTimeout):
@@ -186,11 +196,21 @@ func isLoginError(err error) bool {
 		errors.Is(err, nats.ErrNkeysNotSupported)
 }
 
+// errServerFull matches the server's own words at a connect, for which nats.go has no sentinel. Its errors of the
+// protocol compare themselves by text.
+var errServerFull = errors.New("nats: maximum connections exceeded")
+
+// isConnectionLimit reports whether the server or the account takes no further connection.
+func isConnectionLimit(err error) bool {
+	return errors.Is(err, errServerFull) || errors.Is(err, nats.ErrMaxAccountConnectionsExceeded)
+}
+
 // isTLSError reports whether a certificate or the TLS handshake has failed, or the server requires TLS.
 func isTLSError(err error) bool {
 	return errors.As(err, new(x509.UnknownAuthorityError)) || errors.As(err, new(x509.HostnameError)) ||
 		errors.As(err, new(x509.CertificateInvalidError)) || errors.As(err, new(tls.RecordHeaderError)) ||
-		errors.As(err, new(tls.AlertError)) || errors.Is(err, nats.ErrTLS) || errors.Is(err, nats.ErrSecureConnRequired)
+		errors.As(err, new(tls.AlertError)) || netfault.IsTLSAlert(err) ||
+		errors.Is(err, nats.ErrTLS) || errors.Is(err, nats.ErrSecureConnRequired)
 }
 
 // silentError is the error of a server that accepts a connection and sends nothing. The text of the cause contains a
