@@ -32,7 +32,7 @@ func (p Pipeline) addPartitions(ctx context.Context, conn *pgx.Conn, table outbo
 	}
 	if requested && t.Foreign() != "" { // another tool adds the partitions, and Add does nothing
 		p.Log.Warn("relay will add no partition to this table", "code", finding.PartitionsEnd, "table", table.String(),
-			"reason", foreignReason(t), "fix", partition.AddYourself)
+			"reason", foreignReason(t), "fix", partition.AddYourself+"; if the table was renamed, give that partition the new name, too")
 	}
 	if len(t.Partitions) == 0 { // the first partitions do not show that a job repeats the command
 		jobMark = ""

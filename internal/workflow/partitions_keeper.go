@@ -31,6 +31,7 @@ type partitionKeeper struct {
 	began  chan struct{} // the relay has begun to lead; with room for one
 
 	tables atomic.Pointer[[]outbox.Table] // the partitioned ones, as of the pump's last inspection
+	served atomic.Pointer[slot.Relations] // the slot's record at that inspection, which has their former names
 	until  atomic.Int64                   // Unix seconds at which the last partition ends, 0: unknown, or not partitioned
 }
 
@@ -52,7 +53,15 @@ func (k *partitionKeeper) inspected(catalog slot.State) {
 			tables = append(tables, cfg.Table)
 		}
 	}
+	if len(tables) > 0 {
+		k.served.Store(new(catalog.Publication.Mark().Serves[k.Slot.Slot]))
+	}
 	k.tables.Store(&tables)
+}
+
+// inspect reads the partitions of a table.
+func (k *partitionKeeper) inspect(ctx context.Context, conn *pgx.Conn, table outbox.Table) (*partition.Table, error) {
+	return partition.InspectServed(ctx, conn, table, "", human.ValueOr(k.served.Load(), nil))
 }
 
 func (k *partitionKeeper) partitioned() []outbox.Table {
@@ -152,7 +161,7 @@ func (k *partitionKeeper) hasOlder(ctx context.Context, than time.Time) (has boo
 	}
 	_ = k.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error { // the answer only chooses among warnings
 		has = slices.ContainsFunc(tables, func(table outbox.Table) bool {
-			t, err := partition.Inspect(ctx, conn, table, "")
+			t, err := k.inspect(ctx, conn, table)
 			return err == nil && t.HasOlder(than)
 		})
 		return nil
@@ -171,7 +180,7 @@ func earlier(a, b time.Time) time.Time {
 // keepTable adds the partitions of one table. It returns the table as it is then, also with an error; nil if that is
 // not known, or if it is not partitioned by created_at.
 func (k *partitionKeeper) keepTable(ctx context.Context, conn *pgx.Conn, table outbox.Table, now time.Time) (*partition.Table, error) {
-	t, err := partition.Inspect(ctx, conn, table, "")
+	t, err := k.inspect(ctx, conn, table)
 	if errors.Is(err, partition.ErrNotByTime) {
 		return nil, nil //nolint:nilnil // there is nothing to keep
 	}
@@ -182,7 +191,7 @@ func (k *partitionKeeper) keepTable(ctx context.Context, conn *pgx.Conn, table o
 	if len(added) > 0 {
 		k.Log.Info("partitions are made", "partitions", added)
 	}
-	t, err = partition.Inspect(ctx, conn, table, "")
+	t, err = k.inspect(ctx, conn, table)
 	return t, cmp.Or(failed, err)
 }
 

@@ -36,7 +36,7 @@ func (s *inspection) eachPartitioned(ctx context.Context, judge func(*partition.
 			if err != nil {
 				return err
 			}
-			t, err := partition.Inspect(ctx, conn, cfg.Table, role)
+			t, err := partition.InspectServed(ctx, conn, cfg.Table, role, s.state.Publication.Mark().Serves[cfg.Slot])
 			if err == nil {
 				l = append(l, judge(t)...)
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -31,18 +32,27 @@ WHERE n.nspname = $1::name AND c.relname = $2::name AND r.rolname = coalesce(nul
 // partitionsSQL parses bounds such as FOR VALUES FROM ('2026-01-02 00:00:00+00') TO ('2026-01-03 00:00:00+00'), with a
 // cast for %[1]s. Given a relation, pg_get_expr would wait for a lock on it.
 const partitionsSQL = `
-SELECT c.relname::text,
+SELECT c.relname::text, n.nspname::text,
 	greatest(substring(bound FROM 'FROM [(]''([^'']+)''[)]')%[1]s, now() - interval '100 years') AS since,
 	least(substring(bound FROM 'TO [(]''([^'']+)''[)]')%[1]s, now() + interval '100 years'),
 	obj_description(c.oid, 'pg_class') IS NOT DISTINCT FROM $3::text, c.relowner <> parent.relowner,
 	pg_has_role($2::oid, c.relowner, 'USAGE'), pg_has_role(parent.relowner, c.relowner, 'USAGE')
-FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_class parent ON parent.oid = i.inhparent,
+FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_class parent ON parent.oid = i.inhparent
+	JOIN pg_namespace n ON n.oid = c.relnamespace,
 	pg_get_expr(c.relpartbound, 0) AS bound
 WHERE i.inhparent = $1::oid AND NOT i.inhdetachpending ORDER BY since`
 
 // Inspect reads a table's partitions, and the privileges of a role; "" is the current one. It needs no privilege, and
 // takes no lock on the table. The error can be [ErrNotByTime].
 func Inspect(ctx context.Context, conn *pgx.Conn, name outbox.Table, role string) (*Table, error) {
+	return InspectServed(ctx, conn, name, role, nil)
+}
+
+// InspectServed is [Inspect] for a caller that has a slot's record, and so recognises the partitions that the table got
+// under a former name. served has the OIDs that the slot has served under each name.
+func InspectServed(
+	ctx context.Context, conn *pgx.Conn, name outbox.Table, role string, served map[string][]uint32,
+) (*Table, error) {
 	t := &Table{Name: name}
 	var tableOID, roleOID uint32
 	err := conn.QueryRow(ctx, tableSQL, pgx.QueryExecModeExec, name.Schema, name.Name, role).Scan(&tableOID, &roleOID, &t.zoneless,
@@ -53,6 +63,7 @@ func Inspect(ctx context.Context, conn *pgx.Conn, name outbox.Table, role string
 	if err != nil {
 		return nil, fmt.Errorf("inspect the partitions: %w", err)
 	}
+	t.servedNames = namesOf(tableOID, served)
 	cast := "::timestamptz"
 	if t.zoneless {
 		cast = "::timestamp AT TIME ZONE 'UTC'"
@@ -60,7 +71,7 @@ func Inspect(ctx context.Context, conn *pgx.Conn, name outbox.Table, role string
 	err = withFixedStyles(ctx, conn, func() (err error) {
 		rows, _ := conn.Query(ctx, fmt.Sprintf(partitionsSQL, cast), pgx.QueryExecModeExec, tableOID, roleOID, Scheduled)
 		t.Partitions, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (p Partition, err error) {
-			err = row.Scan(&p.Name, &p.From, &p.To, &p.scheduled, &p.otherOwner, &p.roleOwns, &p.ownerOwns)
+			err = row.Scan(&p.Name, &p.schema, &p.From, &p.To, &p.scheduled, &p.otherOwner, &p.roleOwns, &p.ownerOwns)
 			return p, err
 		})
 		return err
@@ -69,6 +80,16 @@ func Inspect(ctx context.Context, conn *pgx.Conn, name outbox.Table, role string
 		return nil, fmt.Errorf("inspect the partitions: %w", err)
 	}
 	return t, nil
+}
+
+// namesOf returns the names under which a slot has served a table, even if another table has one of them now.
+func namesOf(oid uint32, served map[string][]uint32) (names []outbox.Table) {
+	for text, oids := range served {
+		if name, err := outbox.ParseTable(text); err == nil && slices.Contains(oids, oid) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // withFixedStyles is for reading bounds, which pass through text: the session's own DateStyle could make them

@@ -5,8 +5,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/sqlfix"
 	"github.com/relay/relay/outbox"
 )
 
@@ -57,7 +60,20 @@ func (t *Table) extension() string {
 	if !t.canAdd() {
 		grants = t.Grants()
 	}
-	return strings.Join(append(grants, create+"  # adds the partitions at once"), "\n")
+	return strings.Join(slices.Concat(grants, t.renameNewest(), []string{create + "  # adds the partitions at once"}), "\n")
+}
+
+// renameNewest returns the statement after which relay outbox create adds partitions to a renamed table, or nil if it
+// does so already.
+func (t *Table) renameNewest() []string {
+	if !t.newestHasFormerName() {
+		return nil
+	}
+	p := t.newest()
+	from := outbox.Table{Schema: p.schema, Name: p.Name}
+	to := pgx.Identifier{t.Name.Partition(p.From).Name}
+	rename := sqlfix.Locking("ALTER TABLE " + from.SQL() + " RENAME TO " + to.Sanitize() + ";")
+	return []string{sqlfix.Noted(rename, "as its owner", "relay outbox create adds no partition until this one has the table's new name")}
 }
 
 // JudgePrivileges warns if the inspected role, which is a leader's, cannot add partitions and no job does, or cannot
@@ -66,8 +82,8 @@ func (t *Table) JudgePrivileges(retention bool) (l finding.List) {
 	if !t.own() {
 		return nil
 	}
-	warn := func(cannot, consequence string) {
-		l.Add(finding.Warn, about, finding.PartitionOwner, strings.Join(t.Grants(), "\n"),
+	warn := func(cannot, consequence string, fix []string) {
+		l.Add(finding.Warn, about, finding.PartitionOwner, strings.Join(fix, "\n"),
 			"role %s cannot %s the partitions of table %s: %s", t.role, cannot, t.Name, consequence)
 	}
 	switch {
@@ -75,10 +91,10 @@ func (t *Table) JudgePrivileges(retention bool) (l finding.List) {
 	case t.AddedByJob():
 		l.OK(about, "relay outbox create has added the newest partition of table %s, and must be repeated, since role %s cannot add any", t.Name, t.role)
 	default:
-		warn("add to", "inserts fail when they end, unless a job repeats relay outbox create")
+		warn("add to", "inserts fail when they end, unless a job repeats relay outbox create", append(t.Grants(), t.renameNewest()...))
 	}
 	if retention && !t.canDrop() {
-		warn("drop", "retention fails, and the table grows")
+		warn("drop", "retention fails, and the table grows", t.Grants())
 	}
 	return l
 }

@@ -14,6 +14,8 @@ type Table struct {
 	Name       outbox.Table
 	Partitions []Partition // the oldest first
 
+	servedNames []outbox.Table // under which a slot has served it; a rename leaves the partitions their names
+
 	zoneless bool // created_at has no time zone, and the bounds are read as UTC
 
 	// Names for SQL, with quotes only where it needs them: a log in text format would escape those.
@@ -31,6 +33,7 @@ type Partition struct {
 	Name     string
 	From, To time.Time
 
+	schema     string
 	scheduled  bool // it has the comment [Scheduled]
 	otherOwner bool // than the table's
 	roleOwns   bool // the role has the privileges of the partition's owner
@@ -75,19 +78,31 @@ func (t *Table) Foreign() string {
 	return ""
 }
 
-// isDaily reports whether a partition has the name and the bounds that relay gives. The name alone does not tell:
-// other tools give the same to a week, a month or a local day.
+// isDaily reports whether a partition has the name and the bounds that relay gives, or gave before the table was
+// renamed. The name alone does not tell: other tools give the same to a week, a month or a local day. Nor does its
+// suffix: a team's job may name its days after anything.
 func (t *Table) isDaily(p *Partition) bool {
 	coversUTCDay := p.From.Equal(p.From.Truncate(day)) && p.To.Sub(p.From) == day
-	return coversUTCDay && p.Name == t.Name.Partition(p.From).Name
+	return coversUTCDay && (p.isNamedAfter(t.Name) || slices.ContainsFunc(t.servedNames, p.isNamedAfter))
+}
+
+func (p *Partition) isNamedAfter(table outbox.Table) bool {
+	return p.Name == table.Partition(p.From).Name
+}
+
+// newestHasFormerName reports whether the newest partition is relay's only by a former name of the table. relay outbox
+// create then adds none, because it has no slot whose record would tell it that name.
+func (t *Table) newestHasFormerName() bool {
+	p := t.newest()
+	return p != nil && t.isDaily(p) && !p.isNamedAfter(t.Name)
 }
 
 // own reports whether the partitions are relay's.
 func (t *Table) own() bool { return t.Foreign() == "" }
 
-// AddedByJob reports whether a repeated relay outbox create has added the newest partition, so that the leader need
-// not.
+// AddedByJob reports whether a repeated relay outbox create has added the newest partition, and can add the next, so
+// that the leader need not.
 func (t *Table) AddedByJob() bool {
 	p := t.newest()
-	return p != nil && p.scheduled
+	return p != nil && p.scheduled && !t.newestHasFormerName()
 }
