@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // ErrMessage is the error of a malformed pgoutput message.
@@ -168,19 +169,22 @@ func (d *Decoder) Relation(data []byte) error {
 	}
 	rel := &relation{fields: make([]uint16, columns)}
 	missing := d.layout.Required()
+	var present []string
 	for i := range columns {
 		r.bytes(1) // flags
 		column := r.string()
 		typ := r.uint32()
 		r.bytes(4) // type modifier
 		d.noteColumn(rel, i, column, typ)
+		present = append(present, column)
 		missing = slices.DeleteFunc(missing, func(m string) bool { return m == column })
 	}
 	if r.bad {
 		return fmt.Errorf("relation %s: %w", table, ErrMessage)
 	}
 	if len(missing) > 0 {
-		rel.fault = &TableError{Table: table, Reason: fmt.Sprintf("the column %q is missing", missing[0])}
+		reason := fmt.Sprintf("the column %q is missing in a pending row, which has only %s", missing[0], strings.Join(present, ", "))
+		rel.fault = &TableError{Table: table, Reason: reason}
 	}
 	if !listed {
 		rel.source = &Source{Name: table, OID: oid, Fits: len(missing) == 0}

@@ -96,6 +96,7 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 	p.noteAlive(now)
 	l.watchWalsender(p.catalogue, now)
 	err := l.loop(ctx, work)
+	p.followRenamedColumn(ctx, l.halt)
 	// blame and unreadable only add a cause to the error: a standstill of this process, or the publication.
 	return p.unreadable(ctx, l.blame(err))
 }

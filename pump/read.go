@@ -4,7 +4,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/relay/relay/finding"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/replication"
 )
@@ -172,22 +171,9 @@ func (l *leader) readFailed(err error) error {
 	}
 	if _, undecodable := errors.AsType[*outbox.TableError](err); undecodable {
 		if l.halt == nil {
-			l.halted(withColumnFix(err), time.Now())
+			l.halted(withColumnFix(err, l.cfg.Slot), time.Now())
 		}
 		return nil
 	}
 	return err
-}
-
-// withColumnFix adds the code and the fix for a missing column to the error of a table, unless it has its own.
-func withColumnFix(err error) error {
-	if _, explained := errors.AsType[*finding.Error](err); explained {
-		return err
-	}
-	return &finding.Error{
-		Code: finding.ColumnMissing,
-		Err:  err,
-		Fix: "give the column its old name back; then relay repair makes a new slot, " +
-			"and sends the rows that were written meanwhile",
-	}
 }

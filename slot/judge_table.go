@@ -61,7 +61,7 @@ func (j *judge) together() {
 		waiting = append(waiting, t.Name)
 	}
 	if len(waiting) > 0 {
-		j.Add(finding.Warn, "tables", finding.TableWaits, j.cfg.Command("relay slot create"),
+		j.Add(finding.Warn, "tables", finding.TableWaits, j.joinCommand(),
 			"publication %s%s does not have %s yet: their events are not delivered", plain(j.cfg.Publication), j.on, join(waiting))
 	}
 }
@@ -178,13 +178,7 @@ func (j *judge) tableColumns() {
 		}
 	}
 	if len(missing) > 0 {
-		rename := sqlfix.Locking("ALTER TABLE " + j.cfg.Table.SQL() + " RENAME ... TO " + plain(missing[0]) + ";")
-		fix := "if it was renamed: " + sqlfix.Noted(rename, "then: relay repair") + "\n" +
-			"otherwise map the columns with --column or --layout"
-		if j.Fresh(j.cfg) {
-			fix = j.cfg.Command("relay doctor") + "  # prints the flags for this table"
-		}
-		j.addTable("columns", finding.Fail, finding.ColumnMissing, fix, "%s", t.lacks(missing...))
+		j.addTable("columns", finding.Fail, finding.ColumnMissing, j.missingColumnsFix(missing), "%s", t.lacks(missing...))
 	}
 	if !j.Has("columns") {
 		j.OK("columns", "%s", strings.Join(usable, ", "))
@@ -222,9 +216,14 @@ func (t *Table) HoldsRows() bool { return t != nil && (t.Kind == "r" || t.Kind =
 // also records since when one does.
 func (j *judge) publishTable(alter string) string {
 	if _, served := j.Publication.Mark().Tables[j.cfg.Table.String()]; !served && len(j.cfg.Tables) > 1 {
-		return j.cfg.Command("relay slot create")
+		return j.joinCommand()
 	}
 	return alter + " ADD TABLE " + j.cfg.Table.SQL() + ";  -- then relay repair sends the events that were written before"
+}
+
+// joinCommand returns the command that adds the unpublished tables to the slot.
+func (j *judge) joinCommand() string {
+	return j.cfg.Command("relay slot create") + "  # not while a polling job publishes such a table, or its events are sent twice"
 }
 
 // otherTable returns a hint for a user who may have forgotten --table.

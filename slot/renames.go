@@ -30,8 +30,36 @@ func (s State) owner(cfg Config, source outbox.Source) (outbox.Table, error) {
 	reason := fmt.Sprintf("it got rows while its name was %s, which the slot has never served, so they may be copies", source.Name)
 	return outbox.Table{}, &finding.Error{
 		Code: finding.TableUnlisted, Err: &outbox.TableError{Table: name, Reason: reason},
-		Fix: cfg.Command("relay repair") + "  # makes a new slot, and sends only the events that are missing",
+		Fix: s.unservedNameFix(cfg, &s.Tables[i], source.Name),
 	}
+}
+
+// unservedNameFix returns the two ways past rows that a table got under a name which the slot has never served. Only
+// the operator knows whether they are events, as after a rename that was rolled back, or copies.
+func (s State) unservedNameFix(cfg Config, t *Table, former outbox.Table) string {
+	const ifEvents = "if these rows are events (copies would be published twice), "
+	ifCopies := "if they are copies:\n" +
+		cfg.repair() + "  # drops the slot: pending events arrive only if their rows are still in the table"
+	if id := t.Column(cfg.Layout.Column(outbox.ColumnID)); id != nil && !id.HoldsUUIDs() { // --table takes no second name
+		return ifEvents + fmt.Sprintf("rename the table to %s for a moment, and store that name once: ", former) +
+			"docs/tables.md#rename-a-table\n" + ifCopies
+	}
+	both := cfg
+	both.Tables = append(slices.Clone(cfg.Tables), former)
+	return ifEvents + "give --table both names until they are delivered:\n" +
+		both.Command("relay run") + "\n" +
+		"then stop that relay, and store the present name again:\n" +
+		cfg.setupWithTables() + " --change-setup\n" + ifCopies
+}
+
+// setupWithTables returns a relay setup that names all tables, even if that is only the default one. Command omits that
+// name, and the stored ones would stay.
+func (c Config) setupWithTables() string {
+	command := c.Command("relay setup")
+	if c.TableNames() == outbox.DefaultTable {
+		command += " --table " + quote.Shell(outbox.DefaultTable)
+	}
+	return command
 }
 
 // Decoder returns a decoder for a reader that confirms nothing. Unlike a relay's, it skips the served tables that cfg
@@ -142,11 +170,7 @@ func (r renames) fix(cfg Config) string {
 			placeholders += " --table NEW_NAME"
 		}
 	}
-	command := cfg.Command("relay setup")
-	if cfg.TableNames() == outbox.DefaultTable { // Command omits that name, and the stored one would stay
-		command += " --table " + quote.Shell(outbox.DefaultTable)
-	}
-	return command + placeholders + " --change-setup\n" +
+	return cfg.setupWithTables() + placeholders + " --change-setup\n" +
 		"then start the relays, with the new name wherever --table or RELAY_TABLE has the former one"
 }
 
@@ -162,17 +186,15 @@ func (r renames) failure(cfg Config) *finding.Error {
 	}
 }
 
-// adviseDrops returns a line of a fix for each source that has taken the former name of a table of the relay. A release
+// adviseDrops returns a line of a fix for each table of the relay whose former name a source has taken. A release
 // would remove that name from the record, and the renamed table's pending rows would then look like copies.
-func (s State) adviseDrops(served Relations, sources []outbox.Source) (lines []string) {
+func (s State) adviseDrops(served Relations, source outbox.Source) (lines []string) {
 	const advice = "or drop %s if the application has never used it; releasing it would block the pending events that %s got under that name"
-	for _, source := range sources {
-		oids := served[source.Name.String()]
-		predecessors := oids[:max(slices.Index(oids, source.OID), 0)] // its own children come after it
-		for _, t := range s.Tables {
-			if slices.Contains(predecessors, t.OID) {
-				lines = append(lines, fmt.Sprintf(advice, source.Name, t.Name))
-			}
+	oids := served[source.Name.String()]
+	predecessors := oids[:max(slices.Index(oids, source.OID), 0)] // its own children come after it
+	for _, t := range s.Tables {
+		if slices.Contains(predecessors, t.OID) {
+			lines = append(lines, fmt.Sprintf(advice, source.Name, t.Name))
 		}
 	}
 	return lines

@@ -244,29 +244,34 @@ func (s State) Resolve(cfg Config, source outbox.Source) (outbox.Table, error) {
 }
 
 // unlisted returns the error for served tables that cfg lacks. Its fix repeats command with those tables, or releases
-// them. A table that the record does not have under its present name is released by its OID.
+// them, unless adviseDrops applies. A table that the record does not have under its present name is released by its
+// OID.
 func (s State) unlisted(cfg Config, command string, sources ...outbox.Source) error {
 	if renamed := s.newNames(cfg); len(renamed) > 0 {
 		return renamed.failure(cfg)
 	}
 	names := make([]outbox.Table, len(sources))
-	release := "relay slot release"
+	var drops []string
+	var releases string
 	served := s.serves(cfg)
 	for i, source := range sources {
 		names[i] = source.Name
+		if lines := s.adviseDrops(served, source); len(lines) > 0 {
+			drops = append(drops, lines...)
+			continue
+		}
 		relation := source.Name.String()
 		if _, named := served[relation]; !named {
 			relation = strconv.FormatUint(uint64(source.OID), 10)
 		}
-		release += " --relation " + quote.Shell(relation)
+		releases += " --relation " + quote.Shell(relation)
 	}
 	whole := cfg
 	whole.Tables = slices.Concat(cfg.Tables, names)
-	steps := slices.Concat(
-		[]string{whole.Command(command)},
-		s.adviseDrops(served, sources),
-		[]string{"or, if this slot is not to deliver these events:", cfg.Command(release)},
-	)
+	steps := append([]string{whole.Command(command)}, drops...)
+	if releases != "" {
+		steps = append(steps, "or, if this slot is not to deliver these events:", cfg.Command("relay slot release"+releases))
+	}
 	return &finding.Error{
 		Code: finding.TableUnlisted, Err: &outbox.TableError{Table: names[0], Reason: "it is not in --table"},
 		Text: fmt.Sprintf("slot %q also serves %s, which --table lacks", cfg.Slot, join(names)),

@@ -112,7 +112,7 @@ func TestDropIsAdvisedOnlyUnderAFormerName(t *testing.T) {
 		"it is unrelated":                       {[]uint32{lacking}, 0},
 		"it is recorded without an OID":         {nil, 0},
 	} {
-		if got := s.adviseDrops(Relations{"public.outbox": c.recorded}, []outbox.Source{source}); len(got) != c.lines {
+		if got := s.adviseDrops(Relations{"public.outbox": c.recorded}, source); len(got) != c.lines {
 			t.Errorf("%s: the advice is %q", name, got)
 		}
 	}

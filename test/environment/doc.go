@@ -2,7 +2,7 @@
 //
 //	tables                                   other programs' tables; orderedids changes a table's ids
 //	many_tables, served_tables, children     several tables in one slot
-//	renames                                  a table that gets another name or schema
+//	renames                                  a table or a column that gets another name, and relay's advice then
 //	versions, postgres14, nats_versions      other versions of both servers
 //	nats_accounts, nats_storage              accounts and limits of NATS
 //	aurora, providers, pooler, loadbalancer  managed servers, and proxies in front of them

@@ -162,7 +162,11 @@ func TestDropTheTableUnderAFormerName(t *testing.T) {
 			s.MustDo("setup", "--change-setup")
 			if c.job == "setup" { // only setup warns, and publishes its table
 				harness.Says(t, "setup", warning, "then drop the new public.outbox", s.Publication+" --table public.events --change-setup")
-				harness.Exits(t, s.Start(), 6, "also serves public.outbox", "drop public.outbox if the application has never used it")
+				relay := s.Start()
+				harness.Exits(t, relay, 6, "also serves public.outbox", "drop public.outbox if the application has never used it")
+				if strings.Contains(relay.Log(), "slot release") {
+					t.Errorf("relay offers to release the name of pending events:\n%s", relay.Log())
+				}
 			}
 			s.Exec(`DROP TABLE outbox`)
 			s.Run()
