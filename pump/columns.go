@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/slot"
 )
 
@@ -22,7 +23,7 @@ func withColumnFix(err error, cfg slot.Config) error {
 		"2. run one relay with that name in --column (relay status then prints the command), until it exits or has caught up\n" +
 		"3. give the column its present name again, and start the relays with that name in --column\n" +
 		"or, only if the table keeps its rows:\n"
-	repair := cfg.Command("relay repair") + "  # drops the slot: pending events arrive only if their rows are still in the table"
+	repair := human.Commented(cfg.Command("relay repair"), human.DropsSlot)
 	return &finding.Error{Code: finding.ColumnMissing, Err: err, Fix: steps + repair}
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/internal/text/sqlfix"
 	"github.com/relay/relay/outbox"
@@ -223,7 +224,7 @@ func (j *judge) publishTable(alter string) string {
 
 // joinCommand returns the command that adds the unpublished tables to the slot.
 func (j *judge) joinCommand() string {
-	return j.cfg.Command("relay slot create") + "  # not while a polling job publishes such a table, or its events are sent twice"
+	return human.Commented(j.cfg.Command("relay slot create"), human.BesideJob)
 }
 
 // otherTable returns a hint for a user who may have forgotten --table.

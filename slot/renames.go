@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 )
@@ -38,8 +39,7 @@ func (s State) owner(cfg Config, source outbox.Source) (outbox.Table, error) {
 // the operator knows whether they are events, as after a rename that was rolled back, or copies.
 func (s State) unservedNameFix(cfg Config, t *Table, former outbox.Table) string {
 	const ifEvents = "if these rows are events (copies would be published twice), "
-	ifCopies := "if they are copies:\n" +
-		cfg.repair() + "  # drops the slot: pending events arrive only if their rows are still in the table"
+	ifCopies := "if they are copies:\n" + human.Commented(cfg.repair(), human.DropsSlot)
 	if id := t.Column(cfg.Layout.Column(outbox.ColumnID)); id != nil && !id.HoldsUUIDs() { // --table takes no second name
 		return ifEvents + fmt.Sprintf("rename the table to %s for a moment, and store that name once: ", former) +
 			"docs/tables.md#rename-a-table\n" + ifCopies

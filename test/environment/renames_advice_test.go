@@ -77,11 +77,11 @@ func printedFlags(t *testing.T, output, command string) []string {
 	return nil
 }
 
-// flagsFrom returns the flags of the relay run that status or doctor prints.
+// flagsFrom returns the flags of the relay run that a command prints.
 func (d *deleter) flagsFrom(command string) []string {
 	d.T.Helper()
-	_, out, _ := d.Do(command)
-	return printedFlags(d.T, out, "run")
+	_, out, errs := d.Do(command)
+	return printedFlags(d.T, out+errs, "run")
 }
 
 // The leader meets the first row under the new name. The printed --column replaces all stored ones, so it repeats them.
@@ -96,7 +96,7 @@ func TestAdviceForARenamedColumn(t *testing.T) {
 		d.idColumn = step.id
 		d.write("outbox")
 		flags := printedFlags(t, d.halts(d.Relay, "whose rows are deleted"), "run")
-		for _, command := range []string{"status", "doctor"} {
+		for _, command := range []string{"status", "doctor", "repair"} {
 			if got := d.flagsFrom(command); !slices.Equal(mappings(got), mappings(flags)) {
 				t.Errorf("%s prints %q, and run %q", command, got, flags)
 			}
