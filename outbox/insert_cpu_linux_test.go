@@ -16,7 +16,10 @@ import (
 )
 
 // BenchmarkInsertCPU measures the CPU time of a transaction with one Insert, in the application and in PostgreSQL's
-// backend. A backslash or the type bytea brings in the payload guard. The file compiles in earlier releases, too:
+// backend. A backslash or the type bytea brings in the payload guard. That costs under a tenth more with prepared
+// statements, and up to half as much again without them, because PostgreSQL then parses it for each insert.
+//
+// The file compiles in earlier releases, too:
 //
 //	go test ./outbox -run '^$' -bench InsertCPU
 func BenchmarkInsertCPU(b *testing.B) {
