@@ -16,7 +16,8 @@ const (
 // by its search_path.
 //
 // On current tables the statements lock no table, so every replica can run them at its start. Concurrent calls take
-// turns if each is one transaction, as in a single Exec.
+// turns if each is one transaction, as in a single Exec. Adding a column to an older table locks that table, and so
+// waits for a running pg_dump.
 func DDL() string {
 	// CREATE INDEX and ALTER TABLE lock the table before they evaluate IF NOT EXISTS, so the system catalog is queried
 	// first.

@@ -71,7 +71,8 @@ export class Broker {
     await Promise.race([this.client.flush().catch(() => {}), sleep(2000, undefined, { ref: false })]);
     await this.client.close();
     // The client leaves the socket of a reconnection to a silent server open, which keeps the process alive.
-    // If these private names change, this does nothing.
+    // If these private names change, this does nothing. It also cannot reach the sockets of a first connection to a
+    // silent server, so the application must end its process when serve has returned.
     const { protocol } = this.client as { protocol?: { transport?: { discard?: () => void } } };
     protocol?.transport?.discard?.();
   }

@@ -66,7 +66,7 @@ func (r *Report) place(ctx context.Context, db *Database, c stream.Consumer, o O
 	if askedFor := o.Only == "" || name == o.Only; !askedFor {
 		return nil
 	}
-	if c.Unavailable {
+	if c.Unavailable { // this fails the whole check, so the watcher is blind for all consumers of the stream
 		return fmt.Errorf("consumer %q is unavailable: its servers do not answer", c.Name)
 	}
 	return r.addConsumer(ctx, db, c, name, first)
@@ -117,6 +117,9 @@ func newBalance(name string) *Balance {
 // add adds a JetStream consumer to the balance, with the filters and earlier names of its history h. It raises
 // b.Expired to the number of messages that may have left the stream before this consumer had them. first is the
 // stream's first sequence.
+//
+// A record under an earlier name counts only for a service that has kept its JetStream consumer under a new Name. The
+// service itself never reads such a record, so an event that is delivered to it again takes effect again.
 func (b *Balance) add(c stream.Consumer, h inboxrow.History, first uint64) {
 	b.Durables = append(b.Durables, c.Name)
 	b.readers = append(b.readers, &durable{c, filterCursor{present: c.Subjects(), recorded: h.Filters}})

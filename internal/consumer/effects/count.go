@@ -136,7 +136,9 @@ func (b *Balance) count(db *Database, m *stream.Message, state State, r reach, t
 	}
 }
 
-// countLost adds a lost message to the details on lost events.
+// countLost adds a lost message to the details on lost events. Without its row, verify cannot tell whether the event
+// was rolled back: the evidence may have ended, --since may hide it, a new row may have the id, or another slot may
+// have sent the event.
 func (b *Balance) countLost(m *stream.Message, r reach, t Transaction) {
 	b.LastToChange = m.Sequence
 	if t == NotFound {

@@ -11,6 +11,8 @@ import (
 // Forgotten returns for each service how far its recorded horizon lies after the stream's first message, or 0. The
 // messages in between need no record any more, and a JetStream consumer that is created again would apply those without
 // one. That is most urgent for a service whose JetStream consumer is gone.
+//
+// It compares only two times, so it is also above 0 if those messages have other subjects, or still have their records.
 func (r *Report) Forgotten(ctx context.Context, db *Database, s stream.State) (map[string]time.Duration, error) {
 	namesOf := map[string][]string{}
 	for _, name := range r.Gone {
