@@ -281,7 +281,8 @@ func planText(style human.OutputStyle, c common, p balance.Plan, dropStep string
 // restoreText asks for a check of the consumers before a repair that finds rolled-back events. After the repair, verify
 // can take such an event for a lost one, and advise its redelivery.
 func restoreText(p balance.Plan) string {
-	if p.Report.RolledBack == 0 {
+	// A rolled-back event whose id a new row has taken counts as a reused id.
+	if p.Report.RolledBack == 0 && p.Report.Counts[balance.IDReused] == 0 {
 		return ""
 	}
 	return "  after a restore, check the consumers before the repair, or a later redelivery can apply rolled-back events:\n" +

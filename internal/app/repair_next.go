@@ -19,7 +19,7 @@ func (r *repair) nextText(report *balance.Report) string {
 // openText tells what to do about the faults that the repair has left.
 func (r *repair) openText(report *balance.Report) string {
 	if r.Only == "" {
-		return openText(r.c, report, sendOrAbandonText(r.c, report))
+		return openText(r.c, report, sendOrAbandonText(r.c))
 	}
 	const intro = "  unknown and earlier events remain; if you send them, consumers get a duplicate of each that was in fact delivered\n"
 	return openText(r.c, report, intro+r.limitedChoiceText())

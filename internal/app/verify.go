@@ -223,7 +223,7 @@ func balanceRow(p human.OutputStyle, n uint64, name, text string) string {
 
 // nextText tells what to type after a comparison.
 func nextText(c common, r *balance.Report) string {
-	return nextStepText(c, r) + openText(c, r, sendOrAbandonText(c, r))
+	return nextStepText(c, r) + openText(c, r, sendOrAbandonText(c))
 }
 
 // nextStepText names the command for missing or pending events, if there are any.
@@ -239,14 +239,13 @@ func nextStepText(c common, r *balance.Report) string {
 	return ""
 }
 
-// sendOrAbandonText names the commands that send the unknown and the earlier events, and that abandon them.
-func sendOrAbandonText(c common, r *balance.Report) string {
-	text := "  to send the unknown and the earlier events, so that consumers get a duplicate of each that was in fact delivered:\n" +
-		"    " + c.complete("relay repair --where true") + "\n"
-	if r.Counts[balance.Earlier] > 0 {
-		text += "  if a polling job has sent the earlier events, exclude them in that condition, or they can take effect twice\n"
-	}
-	return text + "  or to abandon both kinds:\n    " + c.complete("relay accept") + "\n"
+// sendOrAbandonText names the commands that send the unknown and the earlier events, and that abandon them. Without
+// the ledger, the rows of a polling job can count as unknown, too.
+func sendOrAbandonText(c common) string {
+	return "  to send the unknown and the earlier events, so that consumers get a duplicate of each that was in fact delivered:\n" +
+		"    " + c.complete("relay repair --where true") + "\n" +
+		"  if a polling job has sent some of them, exclude those in that condition, or they can take effect twice\n" +
+		"  or to abandon both kinds:\n    " + c.complete("relay accept") + "\n"
 }
 
 // openText tells what to do about the faults that a plain repair leaves: unknown events, intervals that may be lost,

@@ -89,6 +89,7 @@ func TestHeal(t *testing.T) {
 			s.LoseSlot(2)
 			s.Exec(`SELECT pg_copy_logical_replication_slot('kept', $1), pg_drop_replication_slot('kept')`, s.Slot)
 			exits5(s, "is stale")
+			harness.Says(s.T, "the plan", s.MustDo("repair", "--dry-run"), "with its pending events")
 			s.Expect(0, fixture.Reply{"sent": 2, "slot_created": true}, "repair", "--dry-run")
 			heals(s, "sent=2")
 		},
@@ -97,7 +98,7 @@ func TestHeal(t *testing.T) {
 				s.LoseSlot(2)
 				s.CreateSlotBySQL()
 				s.Write(1)
-				heals(s, "sent=3")
+				heals(s, "sent=3", "the repair drops the slot with its pending events")
 			}
 		},
 		"a copy of the slot stays": func(s *fixture.Scene) {
@@ -166,7 +167,11 @@ func TestHealInvalidatedSlot(t *testing.T) {
 	s.Stop()
 	s.Write(3)
 	fixture.InvalidateSlot(t, s.World)
+	plan := s.MustDo("repair", "--dry-run")
 	heals(s, "sent=3")
+	if said := plan + s.Relay.Log(); strings.Contains(said, "with its pending events") {
+		t.Errorf("an invalidated slot has no pending events:\n%s", said)
+	}
 }
 
 // A promoted standby lacks the slot, the last stored events, and the receipts of some others.

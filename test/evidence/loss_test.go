@@ -240,6 +240,22 @@ func TestRowsLeftOutAreKeptHoweverMany(t *testing.T) {
 	s.PruneKeeps(1, 10_007)
 }
 
+// The advice for one kind of event leads to a command that covers both.
+func TestAdviceNamesUnknownAndEarlierEvents(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := fixture.NewScene(t, harness.Config{NoSlot: true, Stream: harness.LimitMessages(2)})
+	s.Exec(`INSERT INTO outbox (topic, payload) VALUES ('earlier', '{}')`)
+	s.MustDo("slot", "create")
+	s.Deliver(5)
+	s.Stop()
+	s.Exec(`DELETE FROM relay_state.ledger WHERE last_seq > 0`) // the receipts
+	s.LoseSlot(0)
+	harness.Says(t, "repair", harness.Answer(s.World, "repair", "--yes"),
+		"if a polling job has sent some of them, exclude those", "and with them the unknown events")
+	harness.Says(t, "accept", harness.Answer(s.World, "accept", "--yes"), "include 3 unknown and 1 earlier events")
+}
+
 func TestErasedStateIsUnknownUntilAccepted(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

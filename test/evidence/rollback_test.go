@@ -290,7 +290,8 @@ func TestPlanSaysToRenumberAndRepairAgain(t *testing.T) {
 	writeNumbered(s, 10)
 
 	_, plan, _ := s.Do("repair") // nobody answers its question
-	harness.Says(t, "the plan", plan, "answer no, and run relay repair again")
+	harness.Says(t, "the plan", plan, "answer no, and run relay repair again",
+		"after a restore, check the consumers before the repair", "unless a row was only updated")
 	for _, statement := range regexp.MustCompile(`(?m)^(SELECT setval|WITH ).*;$`).FindAllString(plan, -1) {
 		fixture.TypeInto(t, s.World, statement)
 	}
