@@ -123,9 +123,9 @@ func trend(settled, last period) string {
 		}
 	}
 	if len(growing) == 0 {
-		return "Lag, table, ledger and memory stay level from the fourth period to the last."
+		return "Lag, table, ledger and memory stay level in the second half of the run."
 	}
-	return "Not level from the fourth period to the last: " + strings.Join(growing, ", ") + "."
+	return "Not level in the second half of the run: " + strings.Join(growing, ", ") + "."
 }
 
 // watch samples once a second for the length of a period.
