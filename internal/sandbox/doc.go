@@ -7,6 +7,9 @@
 // standard input closes. The next program that makes a folder removes the folders of dead programs, and ends any
 // server that still runs in them.
 //
+// Only the user's cache keeps something, in the folder relay-sandbox: the downloads of PostgreSQL, and for each version
+// and time zone one result of initdb, which the tests of all packages copy. It may be deleted while no test runs.
+//
 // All ports are on 127.0.0.1 and outside the range that systems use for outgoing connections. So a server that was
 // stopped finds its port free when it starts again.
 //

@@ -51,6 +51,11 @@ func newFolder(ctx context.Context, acc account, log *slog.Logger) (*folder, err
 	if err != nil {
 		return nil, err
 	}
+	return newFolderIn(ctx, base, log)
+}
+
+// newFolderIn is [newFolder] with a given parent.
+func newFolderIn(ctx context.Context, base string, log *slog.Logger) (*folder, error) {
 	sweep(ctx, base, log)
 
 	path, err := os.MkdirTemp(base, folderPrefix+strconv.Itoa(os.Getpid())+"-")

@@ -16,6 +16,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 )
 
 // PostgresConfig configures a temporary PostgreSQL.
@@ -59,6 +61,7 @@ type Postgres struct {
 	port     int
 	password string
 	log      *slog.Logger
+	idle     chan *pgx.Conn // see [Postgres.reusedAdmin]; nil except on a shared server
 
 	mu     sync.Mutex
 	proc   *Process // the last one started; nil before the first
@@ -74,11 +77,10 @@ func StartPostgres(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	create := initPostgres
 	if shared.templates != nil && !cfg.Fresh {
-		create = shared.templates.clone
+		return shared.templates.start(ctx, cfg)
 	}
-	p, err := create(ctx, cfg)
+	p, err := initPostgres(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -23,13 +23,54 @@ func (p *Postgres) admin(ctx context.Context, f func(*pgx.Conn) error) error {
 	return f(conn)
 }
 
+// reusedAdmin is like admin, but a shared server keeps the connection for the next call, because a new backend costs as
+// much as a new database. A test's own server keeps none: its test may count the sessions, or wait for their end.
+func (p *Postgres) reusedAdmin(ctx context.Context, f func(*pgx.Conn) error) error {
+	conn, err := p.idleOrNew(ctx)
+	if err != nil {
+		return err
+	}
+	err = f(conn)
+	select {
+	case p.idle <- conn:
+	default:
+		_ = conn.Close(context.WithoutCancel(ctx)) // the result of f counts
+	}
+	return err
+}
+
+// idleOrNew returns a kept connection that still works, or else a new one.
+func (p *Postgres) idleOrNew(ctx context.Context) (*pgx.Conn, error) {
+	select {
+	case conn := <-p.idle:
+		if conn.Ping(ctx) == nil {
+			return conn, nil
+		}
+		_ = conn.Close(ctx)
+	default:
+	}
+	return pgx.Connect(ctx, p.URL("postgres"))
+}
+
+// closeIdle closes the kept connections.
+func (p *Postgres) closeIdle(ctx context.Context) {
+	for {
+		select {
+		case conn := <-p.idle:
+			_ = conn.Close(ctx)
+		default:
+			return
+		}
+	}
+}
+
 // CreateDatabase creates an empty database.
 func (p *Postgres) CreateDatabase(ctx context.Context, name string) error {
 	command := "CREATE DATABASE " + pgx.Identifier{name}.Sanitize()
 	if p.Major() >= 15 { // the default writes the template into the WAL, which every walsender then reads
 		command += " STRATEGY file_copy"
 	}
-	err := p.admin(ctx, func(conn *pgx.Conn) error {
+	err := p.reusedAdmin(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, command)
 		return err
 	})
@@ -41,7 +82,7 @@ func (p *Postgres) CreateDatabase(ctx context.Context, name string) error {
 
 // DropDatabase removes a database with its connections and replication slots. A missing database is no error.
 func (p *Postgres) DropDatabase(ctx context.Context, name string) error {
-	err := p.admin(ctx, func(conn *pgx.Conn) error {
+	err := p.reusedAdmin(ctx, func(conn *pgx.Conn) error {
 		id := pgx.Identifier{name}.Sanitize()
 		_, err := conn.Exec(ctx, "ALTER DATABASE "+id+" WITH ALLOW_CONNECTIONS false")
 		if hasCode(err, "3D000") {

@@ -13,11 +13,22 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 )
 
 // initPostgres returns a server that is not configured yet, with a data folder from initdb.
 func initPostgres(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
+	p, err := findPostgres(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.create(ctx); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// findPostgres returns a server that has only its programs and its account.
+func findPostgres(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
 	acc, err := serverAccount()
 	if err != nil {
 		return nil, err
@@ -26,15 +37,21 @@ func initPostgres(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
 	if err != nil {
 		return nil, err
 	}
-	dir, err := newFolder(ctx, acc, cfg.Logger)
+	return &Postgres{bin: bin, acc: acc, log: cfg.Logger}, nil
+}
+
+// create gives the server a folder, a password and the result of initdb.
+func (p *Postgres) create(ctx context.Context) error {
+	dir, err := newFolder(ctx, p.acc, p.log)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	p := &Postgres{bin: bin, acc: acc, folder: dir, password: rand.Text(), log: cfg.Logger}
+	p.folder = dir
+	p.password = rand.Text()
 	if err := p.initdb(ctx); err != nil {
-		return nil, errors.Join(fmt.Errorf("create a PostgreSQL %s: %w", bin.version, err), p.Close())
+		return errors.Join(fmt.Errorf("create a PostgreSQL %s: %w", p.bin.version, err), p.Close())
 	}
-	return p, nil
+	return nil
 }
 
 func (p *Postgres) initdb(ctx context.Context) error {
@@ -52,8 +69,13 @@ func (p *Postgres) initdb(ctx context.Context) error {
 	if err := p.acc.own(pwfile); err != nil {
 		return err
 	}
-	return p.runProgram(ctx, nil, "initdb", "-D", p.data(), "-U", Superuser, "--pwfile", pwfile, "-A", "scram-sha-256",
-		"-E", "UTF8", "--locale=C", "-T", "english", "--no-sync", "--no-instructions")
+	return p.runProgram(ctx, nil, "initdb", append(initdbOptions(), "-D", p.data(), "--pwfile", pwfile)...)
+}
+
+func initdbOptions() []string {
+	return []string{
+		"-U", Superuser, "-A", "scram-sha-256", "-E", "UTF8", "--locale=C", "-T", "english", "--no-sync", "--no-instructions",
+	}
 }
 
 // runProgram runs one of the server's programs to its end, as the server's account and in the data folder.
@@ -93,22 +115,6 @@ func scramSecret(password string) (string, error) {
 	return fmt.Sprintf("SCRAM-SHA-256$%d:%s$%s:%s", iterations, text(salt), text(stored[:]), text(key("Server Key"))), nil
 }
 
-// templates keeps one result of initdb for each major version: a copy takes a tenth of initdb's CPU time. It is safe for
-// concurrent use.
-type templates struct {
-	mu      sync.Mutex
-	byMajor map[int]*Postgres // never started; the default version is under 0 as well
-}
-
-// clone is like initPostgres, with a copy of the template's data folder.
-func (ts *templates) clone(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
-	from, err := ts.get(ctx, cfg)
-	if err != nil {
-		return nil, err
-	}
-	return from.clone(ctx, cfg.Logger)
-}
-
 // clone returns a server that is not configured yet, with a copy of the data folder of p, which does not run.
 func (p *Postgres) clone(ctx context.Context, log *slog.Logger) (*Postgres, error) {
 	dir, err := newFolder(ctx, p.acc, log)
@@ -120,31 +126,4 @@ func (p *Postgres) clone(ctx context.Context, log *slog.Logger) (*Postgres, erro
 		return nil, errors.Join(fmt.Errorf("copy a PostgreSQL %s: %w", p.bin.version, err), c.Close())
 	}
 	return c, nil
-}
-
-func (ts *templates) get(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	if p := ts.byMajor[cfg.Major]; p != nil {
-		return p, nil
-	}
-	p, err := initPostgres(ctx, cfg)
-	if err != nil {
-		return nil, err
-	}
-	ts.byMajor[cfg.Major] = p
-	if ts.byMajor[p.Major()] == nil {
-		ts.byMajor[p.Major()] = p
-	}
-	return p, nil
-}
-
-func (ts *templates) close() error {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	var err error
-	for _, p := range ts.byMajor {
-		err = errors.Join(err, p.Close())
-	}
-	return err
 }

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+
+	"github.com/jackc/pgx/v5"
 )
 
 // pool spreads parallel tests over several servers. Tests on one server slow each other down, even in separate databases:
@@ -62,7 +64,12 @@ func startPooled() (*Postgres, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), downloadLimit)
 	defer cancel()
-	return StartPostgres(ctx, PostgresConfig{Major: major})
+	pg, err := StartPostgres(ctx, PostgresConfig{Major: major})
+	if err != nil {
+		return nil, err
+	}
+	pg.idle = make(chan *pgx.Conn, parallelTests())
+	return pg, nil
 }
 
 func (p *pool) close() error {

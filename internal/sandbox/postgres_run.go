@@ -125,6 +125,7 @@ func (p *Postgres) Close() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), stopLimit)
 	defer cancel()
+	p.closeIdle(ctx)
 	err := p.Stop(ctx, Immediate)
 	if err != nil && proc != nil { // the server may be frozen
 		err = proc.Close()

@@ -20,7 +20,7 @@ var shared sharedServers
 
 // sharedServers start when they are first asked for, and end once. It is safe for concurrent use.
 type sharedServers struct {
-	templates *templates // nil outside [Run], which removes them
+	templates *templates // nil outside [Run], which closes them
 	postgres  pool
 
 	natsOnce sync.Once
