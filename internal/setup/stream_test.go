@@ -3,6 +3,8 @@ package setup
 import (
 	"testing"
 	"time"
+
+	"github.com/relay/relay/internal/text/human"
 )
 
 func TestRestore(t *testing.T) {
@@ -14,6 +16,7 @@ func TestRestore(t *testing.T) {
 			Name: "A", Replicas: 3, MaxMsgs: 5, MaxMsgsPerSubject: 6, MaxMsgSize: 7, Discard: "old",
 		},
 	} {
+		want = human.Commented(want, human.LostStream)
 		if got := s.Restore(s.Name, "outbox.{topic}"); got != want {
 			t.Errorf("%+v: got %q, want %q", s, got, want)
 		}
