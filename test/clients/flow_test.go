@@ -2,7 +2,6 @@ package clients
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -61,12 +60,7 @@ func developmentBlock(t *testing.T, words string) string {
 // its fixture also drops tables under a relay that has delivered. The script must then pass a failure's exit code on.
 func playFlow(t *testing.T, dir, commands, passed string) {
 	t.Helper()
-	if _, _, err := sandbox.FullPostgres(t.Context(), 0); err != nil {
-		t.Skipf("the script needs an installed PostgreSQL: %v", err)
-	}
-	if _, err := exec.LookPath("pg_config"); err != nil {
-		t.Skipf("the script cannot find PostgreSQL: %v", err)
-	}
+	skipWithoutInstalledPostgres(t)
 	clone, err := filepath.Abs(root)
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +73,8 @@ func playFlow(t *testing.T, dir, commands, passed string) {
 		showExitCode = `trap 'echo "exit code $?"; exit 0' EXIT; `
 	)
 	commands = strings.Replace(commands, "sh with-relay.sh ", twiceAndFail, 1)
-	output := harness.Execute(t, dir, "bash", "-ec", showExitCode+withoutDownloads+commands)
+	path := pathWithout(t, "relay", "nats-server") // an installed one is not the working tree's
+	output := harness.Execute(t, dir, "env", "PATH="+path, "bash", "-ec", showExitCode+withoutDownloads+commands)
 	harness.Says(t, "the script", output, "exit code 7")
 	if harness.Lines(output, passed) != 2 {
 		t.Fatalf("want %q twice:\n%s", passed, output)
