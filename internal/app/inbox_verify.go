@@ -244,7 +244,7 @@ func recordsText(b *effects.Balance, states ...effects.State) string {
 		if ids := b.Examples[state]; len(ids) > 0 {
 			return fmt.Sprintf("  relay sees records, not effects: first look for the effects in the service's own tables, such as that of event %.100s\n"+
 				"  if they exist, only records are gone (deleted, dropped, or under another name), "+
-				"and a redelivery or a new consumer applies these events twice: see relay explain %s\n",
+				"and a redelivery or a new consumer applies these events twice; relay explain %s then says how to end this report\n",
 				human.Printable(ids[0]), finding.EffectsLost)
 		}
 	}
@@ -278,6 +278,7 @@ func (e *effectCheck) nextRedeliver(b *effects.Balance) string {
 	line := e.redeliverLine(b) + rolledBackFlags(b.RolledBackAt)
 	lost := b.Counts[effects.Lost] > 0
 	rolledBack := b.Counts[effects.RolledBack] > 0
+	const caveats = "  # only if the effects are missing, or events take effect twice; " + comesLate
 	switch {
 	case rolledBack && len(b.RolledBackAt) == 0: // the list is left empty if it would be too long
 		return fmt.Sprintf("  the rolled-back events lie in more than %d ranges, too many for a command: see %s\n",
@@ -285,9 +286,9 @@ func (e *effectCheck) nextRedeliver(b *effects.Balance) string {
 	case b.FilterUnknown > 0: // an earlier filter may have left some of the lost events out on purpose
 		return e.next(line + " --dry-run  # shows what would be handled, and changes nothing")
 	case lost && rolledBack:
-		return e.next(line + "  # has the running service handle what is lost, and discards what is rolled back; " + comesLate)
+		return e.next(line + caveats + "; it also discards what is rolled back")
 	case lost:
-		return e.next(line + "  # has the running service handle what is lost; " + comesLate)
+		return e.next(line + caveats)
 	case rolledBack:
 		return e.next(line + "  # discards what is rolled back, which would later count as lost")
 	}
