@@ -10,6 +10,9 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
+// lateCaveat stands beside each retry and redelivery that relay advises.
+const lateCaveat = "later events of the aggregate may have been handled already"
+
 // These tests play an operator who reads only what relay prints, and count the outcome in the service's own table.
 
 // agreeTo pastes a printed command that asks, and answers yes. It does not check the exit code.
@@ -85,7 +88,7 @@ func TestAdviceForEventsWithoutARecord(t *testing.T) {
 
 	warning := []string{
 		"first look for the effects in the service's own tables, such as that of event " + ids[0],
-		"a redelivery or a new consumer applies these events twice", comesLate,
+		"a redelivery or a new consumer applies these events twice", lateCaveat,
 	}
 	got := relay(t, b.env, "verify --effects")
 	shows(t, got, warning...)
@@ -114,13 +117,13 @@ func TestAdviceForADeadLetter(t *testing.T) {
 	const withoutRow = "if a failover or a restore has undone the event, do not retry it"
 	trace := "trace --inbox-url " + b.database + " " + ids[0]
 	got := b.must(trace)
-	shows(t, got, comesLate)
+	shows(t, got, lateCaveat)
 	omits(t, got, withoutRow)
 	b.exec(`DELETE FROM outbox`)
 	shows(t, b.must(trace), withoutRow)
 
 	retry := printed(t, b.must("inbox dead"), "relay inbox retry")
-	if !strings.HasSuffix(retry, comesLate) {
+	if !strings.HasSuffix(retry, lateCaveat) {
 		t.Errorf("the retry does not announce the order: %s", retry)
 	}
 	paste(t, b.env, retry)

@@ -1,7 +1,6 @@
 package app
 
 import (
-	"bytes"
 	"net"
 	"slices"
 	"strings"
@@ -12,28 +11,7 @@ import (
 
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/test/harms"
 )
-
-// result is what one invocation left behind.
-type result struct {
-	code           int
-	stdout, stderr string
-}
-
-// relay runs the whole program in this process. args are split at blanks; more follow as they are. The test fails
-// if the output has a risky command without its warning.
-func relay(t *testing.T, environ []string, args string, more ...string) result {
-	t.Helper()
-	var stdout, stderr bytes.Buffer
-	all := append(append([]string{"relay"}, strings.Fields(args)...), more...)
-	code := Run(sandbox.Patient(t), all, &stdout, &stderr, environ)
-	harms.Check(t, all[1:], code, stdout.String(), stderr.String())
-	return result{code, stdout.String(), stderr.String()}
-}
-
-// nowhere is an environment in which a connection would fail at once, and show.
-var nowhere = []string{"DATABASE_URL=postgres://u:s3cr3t@127.0.0.1:1/x?sslmode=disable", "NATS_URL=nats://u:s3cr3t@127.0.0.1:1"}
 
 func TestUsageErrorsNameEachMistake(t *testing.T) {
 	t.Parallel()

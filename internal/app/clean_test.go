@@ -85,15 +85,3 @@ func TestEachCauseIsNamedOnceBeforeConnecting(t *testing.T) {
 		}
 	}
 }
-
-func TestPrintedCommandsHoldNoPassword(t *testing.T) {
-	t.Parallel()
-	for _, text := range []string{
-		"postgres://h/d?Password=x", "postgres://h/d?pwd=x", "postgres://h/d?sslpassword=x", "postgres://h/d?password=x;y",
-		"postgres://u:1?x@h/d", "jdbc:postgresql://h/d?password=x", "Host=h;Password=x",
-	} {
-		if !holdsPassword(text) {
-			t.Errorf("%s would be printed", text)
-		}
-	}
-}

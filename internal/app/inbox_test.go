@@ -130,7 +130,10 @@ func TestInboxOfAllConsumers(t *testing.T) {
 		t.Fatal(err)
 	}
 	run(string(words))
-	var dead []deadReport
+	var dead []struct {
+		Consumer   string `json:"consumer"`
+		RetryAsked bool   `json:"retry_asked"`
+	}
 	if err := json.Unmarshal([]byte(run("inbox dead --json")), &dead); err != nil || len(dead) != 4 ||
 		dead[0].Consumer != "a\x1b]0;T\a\u009b2Jb" || !dead[0].RetryAsked || dead[1].RetryAsked {
 		t.Errorf("%#v, %v", dead, err)

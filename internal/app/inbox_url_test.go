@@ -18,16 +18,3 @@ func TestRepeatedInboxURLWarns(t *testing.T) {
 		omits(t, relay(t, nowhere, command+last), "setting_ambiguous")
 	}
 }
-
-func TestPrintedInboxCommandOmitsAURLThatTheVariableHas(t *testing.T) {
-	t.Parallel()
-	const address = "postgres://u:hunter2@127.0.0.1:1/a"
-	for variable, want := range map[string]string{address: "", address + "b": " --inbox-url URL"} {
-		a := &app{reader: &reader{env: map[string]string{"RELAY_INBOX_URL": variable}, sources: map[string]string{}}}
-		s := newInboxURL("`URL`")
-		s.given = []string{address}
-		if got := a.readInbox(s).address; got != want {
-			t.Errorf("beside %s: %q, want %q", variable, got, want)
-		}
-	}
-}

@@ -72,26 +72,6 @@ func (w *world) script(sql string) {
 	w.exec(sql, pgx.QueryExecModeSimpleProtocol)
 }
 
-// shows fails the test unless the output has all the texts.
-func shows(t *testing.T, got result, texts ...string) {
-	t.Helper()
-	for _, text := range texts {
-		if !strings.Contains(got.stdout+got.stderr, text) {
-			t.Errorf("the output lacks %q:\n%s%s", text, got.stdout, got.stderr)
-		}
-	}
-}
-
-// omits fails the test if the output has any of the texts.
-func omits(t *testing.T, got result, texts ...string) {
-	t.Helper()
-	for _, text := range texts {
-		if strings.Contains(got.stdout+got.stderr, text) {
-			t.Errorf("the output has %q:\n%s%s", text, got.stdout, got.stderr)
-		}
-	}
-}
-
 // deliver runs a relay until the stream has one more event, with this topic.
 func (w *world) deliver(topic string) {
 	w.t.Helper()

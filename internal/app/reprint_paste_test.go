@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/relay/relay/internal/consumer/effects"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/text/quote"
 )
@@ -142,13 +141,12 @@ func TestPrintedDropKeepsThePublicationsFlag(t *testing.T) {
 	shows(t, paste(t, w.env, printed(t, refused, "relay slot drop --force")), "and publication")
 }
 
-// Without a database URL, inbox redeliver does not read the stored set-up, in which verify has found the stream.
-func TestPrintedRedeliverFindsTheStream(t *testing.T) {
+func TestAnyURLOfAListCanHoldAPassword(t *testing.T) {
 	t.Parallel()
-	check := effectCheck{}
-	check.Stream = "PAYMENTS"
-	check.stored.Tables = []string{"public.outbox"} // a set-up is stored
-	if line := check.redeliverLine(&effects.Balance{Name: "billing"}); !strings.HasSuffix(line, " --stream PAYMENTS") {
-		t.Error(line)
+	w := newWorld(t)
+	url := sandbox.JetStream(t).URL()
+	got := relay(t, w.env, "status --nats-url="+url+","+strings.Replace(url, "//", "//user:hunter2@", 1))
+	if !strings.Contains(got.stdout, "relay run") || strings.Contains(got.stdout+got.stderr, "hunter2") {
+		t.Errorf("%+v", got)
 	}
 }

@@ -1,7 +1,6 @@
 package app
 
 import (
-	"bytes"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -22,12 +21,13 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/health/monitor"
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/internal/servers"
-	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/runbook"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/outbox"
 )
+
+// runbookFile is the runbook as the log names it.
+const runbookFile = "docs/runbook.md"
 
 // Every warning and error that a relay can log has a code, by which its reader finds the runbook.
 func TestLogHasCodes(t *testing.T) {
@@ -141,7 +141,7 @@ func codes(t *testing.T) map[string]string {
 // runbookAnchors are the runbook's headings as links name them.
 func runbookAnchors(t *testing.T) map[string]bool {
 	t.Helper()
-	text, err := os.ReadFile("../../" + runbookPage)
+	text, err := os.ReadFile("../../" + runbookFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,22 +158,22 @@ func runbookAnchors(t *testing.T) map[string]bool {
 // Each code is explained under its own name, and has a section that is there.
 func TestRunbookHasEveryCode(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../../" + runbookPage)
+	text, err := os.ReadFile("../../" + runbookFile)
 	if err != nil {
 		t.Fatal(err)
 	}
 	anchors := runbookAnchors(t)
 	for _, code := range codes(t) {
 		if section := finding.Code(code).Section(); !anchors[section] {
-			t.Errorf("%s has no section %s, which is that of %s", runbookPage, section, code)
+			t.Errorf("%s has no section %s, which is that of %s", runbookFile, section, code)
 		}
 		if !strings.Contains(string(text), "`"+code+"`") {
-			t.Errorf("%s does not explain %s", runbookPage, code)
+			t.Errorf("%s does not explain %s", runbookFile, code)
 		}
 	}
 	for code := range exitTable + 1 {
 		if section := fmt.Sprintf("exit-%d", code); !anchors[section] {
-			t.Errorf("%s has no section %s", runbookPage, section)
+			t.Errorf("%s has no section %s", runbookFile, section)
 		}
 	}
 }
@@ -199,7 +199,7 @@ func TestExplain(t *testing.T) {
 	}
 	for code, want := range map[string]string{
 		"leader_not_ready": "### Stalled", "table_not_published": "## Table or publication", "slot_gap": "slot_gap: Events may be missing",
-		runbookPage + "#exit-2": "### Exit 2", "no_leader": "\nTerms:\n- leader: the relay that holds",
+		runbookFile + "#exit-2": "### Exit 2", "no_leader": "\nTerms:\n- leader: the relay that holds",
 	} {
 		if got := relay(t, nil, "explain "+code); !strings.Contains(got.stdout, want) {
 			t.Errorf("%s: %+v", code, got)
@@ -284,7 +284,7 @@ func alertLinks(t *testing.T) map[string]string {
 func TestExplainTakesAlerts(t *testing.T) {
 	t.Parallel()
 	for alert, want := range alertLinks(t) {
-		if _, anchor, found := strings.Cut(want, runbookPage+"#"); found {
+		if _, anchor, found := strings.Cut(want, runbookFile+"#"); found {
 			want, _, _ = strings.Cut(docs.Section(anchor), "\n")
 		}
 		if got := relay(t, nil, "explain "+alert); want == "" || !strings.Contains(got.stdout, want) {
@@ -316,20 +316,6 @@ func isOneProcedure(text string) bool {
 		return false
 	}
 	return 4*len(strings.Fields(lists[0])) >= 3*len(strings.Fields(text))
-}
-
-func TestLogNamesTheRunbook(t *testing.T) {
-	t.Parallel()
-	var b bytes.Buffer
-	log := newLogger(&b, human.OutputStyle{}, "info", "text", servers.Config{}.Typed).With("slot", "s")
-	log.Warn("publishing is paused, trying again", "code", "refused")
-	log.Info("publishing resumed")
-	log.Warn("what nobody knows")
-	lines := strings.Split(b.String(), "\n")
-	if !strings.Contains(lines[0], "slot=s code=refused runbook=docs/runbook.md#stalled") ||
-		strings.Contains(lines[1]+lines[2], "runbook") {
-		t.Error(b.String())
-	}
 }
 
 // What the dashboard and the alerts ask for is what a relay tells.

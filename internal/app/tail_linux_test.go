@@ -14,7 +14,7 @@ func TestTailOnATerminalShowsDayIDAndAggregate(t *testing.T) {
 	w.exec(`INSERT INTO outbox (id, topic, payload, aggregate_id) VALUES ($1, 'order.placed', '{}', 'order-42')`, tracedID)
 	w.deliver("last")
 	subject := strings.ToLower(w.stream) + ".order.placed"
-	var first tailEvent
+	var first tailedJSON
 	if err := json.Unmarshal([]byte(w.must("tail --json --since 1 --limit 1").stdout), &first); err != nil {
 		t.Fatal(err)
 	}

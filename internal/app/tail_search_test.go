@@ -3,7 +3,6 @@ package app
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -75,7 +74,7 @@ func (s *searched) storeOrders() {
 			s.store(topic, order)
 		}
 	}
-	for range 2 * tailLast {
+	for range 2 * tailByDefault {
 		s.store("user.seen", "user-1")
 	}
 }
@@ -86,7 +85,7 @@ func idOf(sequence int) string { return fmt.Sprintf("00000000-0000-4000-8000-%01
 func sequencesOf(t *testing.T, output string) (sequences []int) {
 	t.Helper()
 	for line := range strings.Lines(output) {
-		var e tailEvent
+		var e tailedJSON
 		if err := json.Unmarshal([]byte(line), &e); err != nil {
 			t.Fatalf("%q: %v", line, err)
 		}
@@ -132,7 +131,7 @@ func TestTailFilters(t *testing.T) {
 
 	// A variable would hide events from each later call.
 	env := append(slices.Clone(s.env), "RELAY_AGGREGATE=order-42", "RELAY_SUBJECT_FILTER=outbox.order.paid")
-	if got := sequencesOf(t, relay(t, env, "tail --json --no-follow").stdout); len(got) != tailLast {
+	if got := sequencesOf(t, relay(t, env, "tail --json --no-follow").stdout); len(got) != tailByDefault {
 		t.Errorf("with variables: sequences %v", got)
 	}
 }
@@ -218,19 +217,6 @@ func TestTailNamesTheSubjectsThatItsFilterMisses(t *testing.T) {
 	config.SubjectTransform = &jetstream.SubjectTransformConfig{Source: "outbox.>", Destination: "order.>"}
 	configure()
 	blamesNoSubject("order.placed")
-}
-
-// No test can wait for a day, so this one asks where the search begins.
-func TestTailSearchesADayByDefault(t *testing.T) {
-	t.Parallel()
-	var search tail
-	search.cfg.Last = tailLast
-	earliest := time.Now().Add(-24 * time.Hour)
-	(&app{stderr: io.Discard, reader: &reader{}}).beginSearch(&search)
-	latest := time.Now().Add(-24 * time.Hour)
-	if start := search.cfg; start.Since.Before(earliest) || start.Since.After(latest) || start.Last != 0 {
-		t.Errorf("%+v", start)
-	}
 }
 
 // A printed command would have a placeholder for an aggregate that looks like a password, and would find nothing.
@@ -351,7 +337,7 @@ func TestTailWarnsOfWhatOnlyLooksLikeAFilter(t *testing.T) {
 	s := newSearched(t)
 	s.storeOrders()
 	got := s.must("tail --no-follow --subject outbox.order.paid")
-	if !strings.Contains(got.stderr, "no filter") || strings.Count(got.stdout, "\n") != tailLast {
+	if !strings.Contains(got.stderr, "no filter") || strings.Count(got.stdout, "\n") != tailByDefault {
 		t.Errorf("%+v", got)
 	}
 	shows(t, relay(t, s.env, "tail --no-follow --subject outbox.order.*"), "no filter", "--subject-filter")

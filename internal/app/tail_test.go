@@ -12,6 +12,20 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
+// tailByDefault is the number of messages that tail begins with, according to its help.
+const tailByDefault = 10
+
+// tailedJSON has those keys of a line of tail --json that the tests read.
+type tailedJSON struct {
+	Sequence   uint64    `json:"sequence"`
+	StoredAt   time.Time `json:"stored_at"`
+	ID         *string   `json:"id"`
+	Position   *string   `json:"position"`
+	AgeSeconds *float64  `json:"age_seconds"`
+	Bytes      int       `json:"bytes"`
+	Foreign    bool      `json:"foreign"`
+}
+
 // What goes out is shown, one line an event, and a message of somebody else is called so.
 func TestTail(t *testing.T) {
 	t.Parallel()
@@ -46,11 +60,11 @@ func TestTail(t *testing.T) {
 
 	got := w.must("tail --no-follow")
 	lines := strings.Split(strings.TrimSpace(got.stdout), "\n")
-	if len(lines) != tailLast || !strings.Contains(lines[0], " 7 ") || !strings.Contains(lines[9], `\u009b31m `) ||
+	if len(lines) != tailByDefault || !strings.Contains(lines[0], " 7 ") || !strings.Contains(lines[9], `\u009b31m `) ||
 		!strings.HasSuffix(lines[9], `.other\x1b[2J  (foreign: no relay wrote it)`) { // what a terminal would obey is written out
 		t.Errorf("the last ten:\n%s", got.stdout)
 	}
-	var first tailEvent
+	var first tailedJSON
 	line, _, _ := strings.Cut(w.must("tail --since=1 --limit=2 --json").stdout, "\n")
 	if err := json.Unmarshal([]byte(line), &first); err != nil {
 		t.Fatal(err)
