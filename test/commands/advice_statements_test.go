@@ -16,6 +16,7 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/test/harness"
 )
 
 // administratorAttributes are those of the administrator that a managed service offers in place of a superuser.
@@ -100,7 +101,7 @@ func (p *doctorWorld) partitionIn(days int) outbox.Table {
 func TestPrintedStatementsSpareInserts(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startPostgres(t, map[string]string{"max_replication_slots": "30"}) // a fix creates a role
+	pg := harness.OwnPostgres(t, map[string]string{"max_replication_slots": "30"}) // a fix creates a role
 	role := newRole(t, pg, "REPLICATION")
 	database := administeredDatabase(t, pg, sandbox.Name(t))
 	const passes, givesUp = false, true

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
 
 // securityStatement returns the statement of docs/security.md that contains a text.
@@ -39,7 +40,7 @@ func (p *doctorWorld) denies(role, statement string) bool {
 func TestDoctorSeesWhoCanReachTheOutbox(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startPostgres(t, nil) // on the shared server, every other test's doctor would see these roles
+	pg := harness.OwnPostgres(t, nil) // on the shared server, every other test's doctor would see these roles
 	role := newRole(t, pg, "REPLICATION")
 	p := newDoctorWorld(t, administeredDatabase(t, pg, "shop"), role).settle()
 	p.sql(`CREATE ROLE anon; CREATE ROLE authenticated; GRANT anon TO CURRENT_USER`,

@@ -11,6 +11,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
 
 // repairFlags are those of the production checklist.
@@ -43,7 +44,7 @@ type tightWorld struct {
 // newTightWorld returns a world in which a relay has led with the checklist's flags, and has stopped.
 func newTightWorld(t *testing.T) tightWorld {
 	t.Helper()
-	pg := startPostgres(t, map[string]string{"max_replication_slots": "2"})
+	pg := harness.OwnPostgres(t, map[string]string{"max_replication_slots": "2"})
 	w := tightWorld{pg: pg, world: newBareWorld(t, sandbox.DatabaseOn(t, pg), sandbox.JetStream(t).URL())}
 	w.must("setup")
 	w.role = w.useRoleWithoutTables()

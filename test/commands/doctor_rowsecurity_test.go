@@ -5,13 +5,14 @@ import (
 	"testing"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
 
 // An administrator who cannot give BYPASSRLS lets the application insert, and relay repair a lost slot.
 func TestRowSecurityWithoutASuperuser(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startPostgres(t, nil) // for the manual's names of roles
+	pg := harness.OwnPostgres(t, nil) // for the manual's names of roles
 	role := newRole(t, pg, "REPLICATION")
 	p := newDoctorWorld(t, administeredDatabase(t, pg, "shop"), role).settle()
 	offersMembership := func() bool {

@@ -18,32 +18,14 @@ import (
 	"github.com/relay/relay/internal/app"
 	"github.com/relay/relay/internal/health/checkup"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
-
-// startPostgres starts a server of the test's own.
-func startPostgres(t *testing.T, settings map[string]string) *sandbox.Postgres {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	major := sandbox.PG(t).Major()
-	if settings["wal_level"] == "replica" {
-		major = min(major, 18) // later versions raise the level by themselves
-	}
-	pg, err := sandbox.StartPostgres(ctx, sandbox.PostgresConfig{Major: major, Settings: settings, Logger: sandbox.Logger(t)})
-	sandbox.Require(t, err)
-	t.Cleanup(func() {
-		if err := pg.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return pg
-}
 
 // TestDoctorSmallServer uses up what a server has few of, one thing after the other.
 func TestDoctorSmallServer(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startPostgres(t, map[string]string{
+	pg := harness.OwnPostgres(t, map[string]string{
 		"max_replication_slots": "2", "max_wal_senders": "1", "max_slot_wal_keep_size": "1GB", "max_wal_size": "32MB", "min_wal_size": "32MB",
 	})
 	role := newRole(t, pg, "REPLICATION")
@@ -163,7 +145,8 @@ func TestDoctorOfALeader(t *testing.T) {
 func TestDoctorOtherServer(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startPostgres(t, map[string]string{"wal_level": "replica", "max_slot_wal_keep_size": "1GB"})
+	major := min(sandbox.PG(t).Major(), 18) // later versions raise wal_level by themselves
+	pg := harness.PostgresOf(t, major, map[string]string{"wal_level": "replica", "max_slot_wal_keep_size": "1GB"})
 	role := newRole(t, pg, "REPLICATION")
 	p := newDoctorWorld(t, sandbox.DatabaseOn(t, pg), role)
 	p.relay("stream create")

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"regexp"
 	"strings"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"github.com/relay/relay/internal/app"
 	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/rig"
 )
 
 // world is an outbox with a slot and a stream on real servers, named for one test.
@@ -149,4 +151,14 @@ func (s *syncBuffer) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.b.String()
+}
+
+// fetch returns the body of a page, whatever its status.
+func fetch(t *testing.T, url string) string {
+	t.Helper()
+	_, body, err := rig.Call(t.Context(), sandbox.Patience, http.MethodGet, url, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return body
 }

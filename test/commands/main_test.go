@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/relay/relay/internal/app"
-	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
 
 func TestMain(m *testing.M) {
@@ -15,6 +15,5 @@ func TestMain(m *testing.M) {
 		code := app.Main(context.Background(), os.Args, os.Stdout, os.Stderr, os.Environ())
 		os.Exit(code) //nolint:forbidigo // it is relay's own main
 	}
-	sandbox.MoreParallel()
-	os.Exit(sandbox.Run(m))
+	os.Exit(harness.Run(m))
 }

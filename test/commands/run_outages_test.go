@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
 
 // Whatever keeps the relay from delivering, it calls itself not ready within 15 s and says why, stays alive, and is
@@ -45,7 +46,7 @@ func TestNotReadyDuringOutages(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			pg, broker := proxy(t, database.Host), proxy(t, sandbox.JetStream(t).Addr())
+			pg, broker := harness.Proxy(t, database.Host), harness.Proxy(t, sandbox.JetStream(t).Addr())
 			database.Host = pg.Addr()
 			_, address := w.startRelay("--drain-timeout=100ms", "--database-url="+database.String(), "--nats-url=nats://"+broker.Addr())
 			until := func(what string, code int, says string) {

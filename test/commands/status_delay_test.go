@@ -8,6 +8,7 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/health/checkup"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
 
 // Under a confirm delay the slot stands still on purpose. Without the leader's own figures, only rows that wait show a
@@ -16,7 +17,7 @@ func TestStatusUnderAConfirmDelay(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	w := newWorld(t)
-	cut := proxy(t, sandbox.JetStream(t).Addr())
+	cut := harness.Proxy(t, sandbox.JetStream(t).Addr())
 	b, _ := w.startRelay("--confirm-delay=1h", "--drain-timeout=100ms", "--yield-after=1h", "--nats-url=nats://"+cut.Addr())
 	b.waitFor(t, b.log, "to=publishing")
 	w.insert(1)

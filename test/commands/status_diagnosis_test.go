@@ -10,6 +10,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
 
 // proxied returns a proxy in front of the server of a URL, and the URL through it.
@@ -19,7 +20,7 @@ func proxied(t *testing.T, address string) (*sandbox.Proxy, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := proxy(t, u.Host)
+	p := harness.Proxy(t, u.Host)
 	u.Host = p.Addr()
 	return p, u.String()
 }

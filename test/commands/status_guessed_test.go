@@ -11,6 +11,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
 
 // outage is a set-up whose stream and subject are known only to PostgreSQL, which refuses connections. Its NATS user
@@ -33,7 +34,7 @@ func newOutage(t *testing.T) *outage {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := &outage{world: &world{t: t, slot: name, stream: "PAY"}, postgres: proxy(t, database.Host)}
+	o := &outage{world: &world{t: t, slot: name, stream: "PAY"}, postgres: harness.Proxy(t, database.Host)}
 	database.Host = o.postgres.Addr()
 	o.env = []string{
 		"DATABASE_URL=" + database.String(), "NATS_URL=nats://relay:x@" + broker.Addr().String(), "RELAY_SLOT=" + name, "RELAY_RELAY=",

@@ -12,6 +12,7 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/health/checkup"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
 
 // The round trips of status to PostgreSQL.
@@ -45,7 +46,7 @@ func TestStatusOfAStuckLeader(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	w := newWorld(t)
-	cut := proxy(t, sandbox.JetStream(t).Addr())
+	cut := harness.Proxy(t, sandbox.JetStream(t).Addr())
 	b, _ := w.startRelay("--drain-timeout=100ms", "--yield-after=1h", "--nats-url=nats://"+cut.Addr())
 	b.waitFor(t, b.log, "to=publishing")
 	w.insert(1)
@@ -84,7 +85,7 @@ func (w *world) countTrips(most int) (check func()) {
 	}
 	var mu sync.Mutex
 	trips, questions, inboxes := 0, 0, map[string]bool{}
-	pg, broker := proxy(w.t, database.Host), proxy(w.t, sandbox.JetStream(w.t).Addr())
+	pg, broker := harness.Proxy(w.t, database.Host), harness.Proxy(w.t, sandbox.JetStream(w.t).Addr())
 	pg.OnPg(func(m sandbox.PgMessage) sandbox.Action {
 		mu.Lock()
 		defer mu.Unlock()
@@ -115,16 +116,6 @@ func (w *world) countTrips(most int) (check func()) {
 		}
 		w.t.Logf("%d round trips to PostgreSQL, %d to NATS", trips, questions)
 	}
-}
-
-func proxy(t *testing.T, target string) *sandbox.Proxy {
-	t.Helper()
-	p, err := sandbox.StartProxy(t.Context(), target)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = p.Close() })
-	return p
 }
 
 // A repair's message is of this slot, but says nothing about where the slot stands.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
 
 // rareEvent is a service of a rare subject, whose only event waits at sequence 21, and a tap on the requests with which
@@ -127,7 +128,7 @@ func TestStatusWatchContinuesItsSearch(t *testing.T) {
 func TestRelayContinuesItsSearchOnANewConnection(t *testing.T) {
 	t.Parallel()
 	r := newRareEvent(t)
-	broker := proxy(t, sandbox.JetStream(t).Addr())
+	broker := harness.Proxy(t, sandbox.JetStream(t).Addr())
 	_, address := r.startRelay("--nats-url=nats://" + broker.Addr())
 	awaitBacklog := func(messages string) {
 		t.Helper()
