@@ -123,5 +123,5 @@
 //
 // Most of its tests are in other packages (RELAY_TEST_RUN=long adds the slow ones):
 //
-//	go test ./test/evidence ./internal/app
+//	go test ./test/evidence ./test/commands
 package balance

@@ -9,6 +9,7 @@
 //	evidence     verify, both repairs and the audit, after losses, failovers and restores
 //	retention    the deletion of delivered rows, and partitions
 //	environment  other programs' tables, other roles, versions, providers and proxies
+//	commands     what the commands accept and print: flags, status, doctor, tail, trace, and all of relay inbox
 //	manual       the steps that a page of the manual prints
 //	upgrade      the data, flags and consumers of earlier releases
 //	clients      the packages for Python and TypeScript
@@ -23,6 +24,7 @@
 //	fixture           what happens in a World: the Scene, numbered events, tables, losses and migrations
 //
 // A new test begins with harness.New, or with fixture.NewScene if it is about verify, repair or prune.
+// Only commands has a world of its own, whose relays run in the test's process.
 // These packages support the tests, too:
 //
 //	releases   the table of releases, and programs that are built from them

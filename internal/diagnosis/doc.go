@@ -16,5 +16,5 @@
 //
 // Beside its own tests, these run it on real servers (RELAY_TEST_RUN=long adds the slow ones):
 //
-//	go test ./internal/app ./test/delivery ./test/evidence
+//	go test ./test/commands ./test/delivery ./test/evidence
 package diagnosis

@@ -7,7 +7,7 @@
 //
 // Most of its tests are in other packages (RELAY_TEST_RUN=long adds the slow ones):
 //
-//	go test ./internal/app
+//	go test ./test/commands
 package effects
 
 import (

@@ -5,7 +5,7 @@
 //
 // Most of its tests are in other packages (RELAY_TEST_RUN=long adds the slow ones):
 //
-//	go test ./inbox ./internal/app
+//	go test ./inbox ./test/commands
 package inboxrow
 
 import (

@@ -22,5 +22,5 @@
 //
 // Most of its tests are in other packages (RELAY_TEST_RUN=long adds the slow ones):
 //
-//	go test ./internal/app ./test/manual
+//	go test ./test/commands ./test/manual
 package checkup
