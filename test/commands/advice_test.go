@@ -55,7 +55,7 @@ func TestAdviceAfterAPollingJobAndALostSlot(t *testing.T) {
 	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
 	ids := b.write("sent", "sent", "unsent")
 	b.exec(`INSERT INTO effects SELECT unnest($1::text[])`, ids[:2])
-	shows(t, relay(t, b.env, "doctor"), "# not while a polling job publishes the table, or events are sent twice")
+	shows(t, relay(t, b.env, "doctor"), "# not while a polling job or Debezium publishes the table, or events are sent twice")
 	b.must("repair --yes --where topic='unsent'")
 	b.serve("")
 	b.expectEffects(ids...)

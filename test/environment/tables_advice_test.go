@@ -156,3 +156,16 @@ func TestOtherTables_PruneExplainsRecentCommits(t *testing.T) {
 	harness.Says(t, "prune", n.Expect(0, "relay outbox prune --older-than 1d"), "0 rows", "2 rows stay as committed less than", "no time zone")
 	harness.Says(t, "prune", n.Expect(0, "relay outbox prune --older-than 1d --json"), `"rows_committed_recently": 2`)
 }
+
+// An application that writes for Debezium usually deletes its rows at once, so an empty table does not show that
+// nothing publishes it.
+func TestOtherTables_SetupWarnsOfDebezium(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	n := fixture.NewExistingOutbox(t, fixture.OtherTable{
+		DDL: `(id uuid PRIMARY KEY, aggregatetype text NOT NULL, aggregateid text, payload jsonb)`,
+	})
+	for _, doctor := range []string{"relay doctor", "relay doctor --layout debezium"} {
+		harness.Says(t, doctor, n.Fixes(3, doctor)[finding.SlotMissing], "relay setup", "or Debezium publishes the table")
+	}
+}

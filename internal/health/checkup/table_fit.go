@@ -27,7 +27,7 @@ func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postg
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		examined := fit.Examine(ctx, conn, t.cfg, s.seen)
 		t.addFit(examined, o)
-		if examined.Fresh && examined.HasRows() { // something else may be publishing those rows
+		if examined.Fresh && examined.MayHavePublisher() {
 			r.fixes.SetupCaveat = human.BesideJob
 		}
 		if nats.Stream != nil {

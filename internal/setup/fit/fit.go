@@ -51,9 +51,11 @@ func (r *Report) Proposes(f finding.Finding) bool {
 	return f.Fix != "" && (f.Fix == r.Setup || f.Fix == r.entry)
 }
 
-// HasRows reports whether the sample of any table has a row.
-func (r *Report) HasRows() bool {
-	return slices.ContainsFunc(r.samples, func(s *sample) bool { return s.rows > 0 })
+// MayHavePublisher reports whether something else may be publishing a table: it has rows, or the columns of Debezium,
+// for which applications delete their rows at once.
+func (r *Report) MayHavePublisher() bool {
+	topic := outbox.DebeziumLayout().Column(outbox.ColumnTopic)
+	return slices.ContainsFunc(r.samples, func(s *sample) bool { return s.rows > 0 || s.Column(topic) != nil })
 }
 
 // command returns the relay setup for a proposal. A subject that another database's relay makes necessary takes

@@ -6,7 +6,8 @@ import "strings"
 // condition under which it is safe. relay cannot check those conditions.
 const (
 	// BesideJob is for a command that makes a slot serve a table.
-	BesideJob = "not while a polling job publishes the table, or events are sent twice (docs/from-a-poller.md)"
+	BesideJob = "not while a polling job or Debezium publishes the table, or events are sent twice " +
+		"(docs/from-a-poller.md, from-debezium.md)"
 	// LostStream is for a command that creates a missing stream.
 	LostStream = "if the stream was lost, stop the relays first, or new events overtake the lost ones"
 	// NewConsumer is for the advice to let a service create its JetStream consumer again.
