@@ -14,13 +14,13 @@
 // # Commands
 //
 // A command's file has its flags, its text and the keys of its JSON. Further files of a command begin with its name,
-// as tail_search.go does. The work is done in the package on the right:
+// as tail_search.go does. The package on the right does the work, and checkup also has the text of its two commands:
 //
 //	run.go, relay.go      relay run: its flags; its listener and last log line     internal/workflow
 //	setup.go, reset.go    relay setup, and its --reset                             internal/workflow
-//	outbox.go, prune.go   relay outbox create, ddl and prune                       internal/workflow, outbox, retention
+//	outbox.go, prune.go   relay outbox create, ddl and prune                       internal/workflow, retention
 //	slot.go, stream.go    relay slot and relay stream                              internal/workflow, slot, stream
-//	status.go, doctor.go  relay status and relay doctor                            internal/health/checkup, also the text
+//	status.go, doctor.go  relay status and relay doctor                            internal/health/checkup
 //	verify.go, trace.go   relay verify and relay trace                             balance
 //	repair.go, accept.go  relay repair and relay accept                            balance
 //	tail.go               relay tail                                               stream

@@ -1,8 +1,3 @@
-// Package workflow implements what can be done with an outbox and its stream as a pair: set up, run, verify, repair,
-// prune.
-//
-// The command line and package pipeline are both thin callers. Nothing here prints, handles signals, opens a port or
-// tunes the runtime.
 package workflow
 
 import (
