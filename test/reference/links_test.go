@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -52,7 +53,7 @@ func TestLinksWorkInTheArchive(t *testing.T) {
 				}
 				if _, err := fs.Stat(os.DirFS(root), target); err != nil || !shipped(target) {
 					t.Errorf("%s links to %s, which the archive lacks", page, target)
-				} else if m[2] != "" && !slices.Contains(anchors(read(t, target)), m[2]) {
+				} else if m[2] != "" && !slices.Contains(anchorsOf(t, target), m[2]) {
 					t.Errorf("%s links to #%s, which %s lacks", page, m[2], target)
 				}
 			}
@@ -71,6 +72,20 @@ func TestBenchPageLinksResolve(t *testing.T) {
 
 func withoutCode(page string) string {
 	return regexp.MustCompile("(?s)```.*?```").ReplaceAllString(page, "")
+}
+
+// knownAnchors has the results of anchorsOf by page, because hundreds of links lead to the same long pages.
+var knownAnchors sync.Map
+
+// anchorsOf returns the anchors of the page at a path.
+func anchorsOf(t *testing.T, page string) []string {
+	t.Helper()
+	if known, ok := knownAnchors.Load(page); ok {
+		return known.([]string)
+	}
+	all := anchors(read(t, page))
+	knownAnchors.Store(page, all)
+	return all
 }
 
 // anchors returns the fragments that GitHub gives a page's headings, and those that the page sets itself.

@@ -15,7 +15,7 @@ func checkAddress(t *testing.T, source, address string) {
 	page, anchor, _ := strings.Cut(address, "#")
 	if _, err := fs.Stat(os.DirFS(root), page); err != nil {
 		t.Errorf("%s names %s, which is gone", source, page)
-	} else if anchor != "" && !slices.Contains(anchors(read(t, page)), anchor) {
+	} else if anchor != "" && !slices.Contains(anchorsOf(t, page), anchor) {
 		t.Errorf("%s names #%s, which %s lacks", source, anchor, page)
 	}
 }
@@ -75,7 +75,11 @@ func TestLinksInTheSourceResolve(t *testing.T) {
 	for _, file := range sources(t, func(name string) bool {
 		return strings.HasPrefix(name, "deploy/") || path.Ext(name) == ".go"
 	}) {
-		for _, found := range address.FindAllString(read(t, file), -1) {
+		text := read(t, file)
+		if !strings.Contains(text, "docs/") { // much faster than the regular expression
+			continue
+		}
+		for _, found := range address.FindAllString(text, -1) {
 			checkAddress(t, file, found)
 		}
 	}
