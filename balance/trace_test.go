@@ -203,6 +203,7 @@ func TestTraceInSeveralTables(t *testing.T) {
 // What the stream has removed, or has never had, has its reason.
 func TestTraceTellsWhyNot(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.MaxAge, c.Duplicates = time.Second, time.Second }})
 	w.Exec(`ALTER TABLE outbox DROP CONSTRAINT relay_can_store`)
 	relay := w.Start("--on-poison=park")

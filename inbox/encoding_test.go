@@ -146,6 +146,7 @@ func TestUnfitSessionIsRefused(t *testing.T) {
 // The modes exec and simple_protocol get results as text, in which a time follows the session's DateStyle.
 func TestServeWithAnyDateStyle(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	for _, c := range []struct {
 		mode, setting string
 		pooled        bool

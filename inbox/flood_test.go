@@ -17,6 +17,7 @@ import (
 // Each event fails three times. The log has few lines, which name the first event and account for every attempt.
 func TestFailingDependencyCausesFewLines(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	const events, attempts = 100, 3
 	m := openConsumerWorld(t, noRedelivery)
 	m.publishMany(events, 1)

@@ -101,6 +101,7 @@ func TestEpochGoesOnWithoutAMetaLeader(t *testing.T) {
 // Another writer takes an event's id and sequence while the API is silent, and the duplicate window passes meanwhile.
 func TestLateReadBackFindsACollision(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	const at = 3
 	d := newDriver(t, func(s *jetstream.StreamConfig) { batched(s); longWindow(s) })
 	proxy := d.viaProxy()

@@ -179,6 +179,7 @@ func TestCreateTimesOutOnAnOpenTransaction(t *testing.T) { // not parallel: see 
 }
 
 func TestCreateCancelled(t *testing.T) { // not parallel: see openTransaction
+	sandbox.Long(t)
 	b := newSlotDatabase(t)
 	end := b.openTransaction()
 	ctx, cancel := context.WithCancel(b.ctx())

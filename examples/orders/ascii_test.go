@@ -71,6 +71,7 @@ func TestManualsConstraintAdmitsOnlyASCII(t *testing.T) {
 // The test plays a client that gets events and never answers, and then the runbook's command of the NATS tool.
 func TestRunbookPassesAnUnreadableMessageOn(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	t.Run("in a service that prunes", func(t *testing.T) {
 		t.Parallel()
 		r := followManual(t)

@@ -21,7 +21,7 @@ var (
 
 func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
 
-// quickSeeds together draw everything that allFeatures lists.
+// quickSeeds are the few seeds of the long run. Together they draw everything that allFeatures lists.
 var quickSeeds = []uint64{3, 47, 74, 224, 375, 738, 3201, 7195}
 
 // moreSeeds is how many seeds the full run adds, from firstOfMore on.
@@ -39,6 +39,7 @@ func TestCarelessApplication(t *testing.T) {
 	case *duration > 0:
 		playFreshSeeds(t, total)
 	default:
+		sandbox.Long(t)
 		seeds := slices.Clone(quickSeeds)
 		for i := range sandbox.Scale[uint64](0, moreSeeds) {
 			seeds = append(seeds, firstOfMore+i)

@@ -12,7 +12,7 @@
 // letter or a line of relay verify that accounts for the event. The record decides which of these is allowed, and
 // whether an insert may fail or the service may return an error.
 //
-//	go test ./test/careless                             # fixed seeds; RELAY_TEST_RUN=full adds more
+//	RELAY_TEST_RUN=long go test ./test/careless         # fixed seeds; RELAY_TEST_RUN=full adds more
 //	go test ./test/careless -v -timeout 0 -duration 1h  # fresh seeds; -parallel sets how many rounds run at a time
 //	go test ./test/careless -v -seed 7                  # one seed
 //

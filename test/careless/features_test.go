@@ -13,7 +13,7 @@ const (
 	emptyWithStatus   = "an empty event has a header Status"
 )
 
-// A change to the draw must not leave a feature out of the quick run.
+// A change to the draw must not leave a feature out of the long run.
 func TestQuickSeedsDrawEverything(t *testing.T) {
 	t.Parallel()
 	drawn := map[string]bool{}

@@ -24,7 +24,11 @@ func TestStreaming_OutdatedCatalog(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.LongExcept(t, "skipped event")
+			if name == "skipped event" {
+				sandbox.Raced(t)
+			} else {
+				sandbox.Long(t)
+			}
 			w := harness.New(t, harness.Config{Postgres: streamingPostgres(t, sandbox.PG(t).Major()), Stream: harness.Window100ms, DDL: []string{
 				`CREATE TABLE outbox (id uuid, topic text, payload jsonb) PARTITION BY LIST (topic)`,
 				`CREATE TABLE outbox_a PARTITION OF outbox FOR VALUES IN ('a')`,

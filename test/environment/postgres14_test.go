@@ -84,6 +84,7 @@ func TestOwnerLetsATableJoinAllTablesOfPostgres14(t *testing.T) {
 // The statistics of PostgreSQL 14 lag. A slot that has passed an event and seems to have decoded nothing would count as recreated.
 func TestSessionOfPostgres14EndsRightAfterTheFirstEvent(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	s := fixture.NewScene(t, harness.Config{Postgres: postgres14(t)})
 	s.Write(1)
 	s.AwaitAge(600 * time.Millisecond) // so the relay's first query gets new statistics, which the server then serves for 500 ms

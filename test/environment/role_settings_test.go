@@ -60,7 +60,9 @@ func TestRoleSettingsFailNoCreationOfASlot(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if name != "automatic repair" {
+			if name == "automatic repair" {
+				sandbox.Raced(t)
+			} else {
 				sandbox.Long(t)
 			}
 			s := fixture.NewScene(t, harness.Config{Postgres: harness.OwnPostgres(t, nil)})

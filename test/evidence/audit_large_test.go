@@ -25,6 +25,7 @@ import (
 // PostgreSQL's counters are the record of what was read.
 func TestAuditReadsOnlyNewRows(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	s := largeScene(t, `CREATE INDEX ON outbox (created_at)`)
 	rowsRead := func() int {
 		s.Stop()

@@ -85,7 +85,11 @@ func TestRepairReportsVanishedEvents(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.LongExcept(t, "beside_the_leader")
+			if name == "beside the leader" {
+				sandbox.Raced(t)
+			} else {
+				sandbox.Long(t)
+			}
 			if name == "without a slot" || name == "automatic, after a failed attempt" {
 				sandbox.Full(t)
 			}

@@ -77,7 +77,11 @@ func TestVerifyWarnsIfItMayForgetAMissingEvent(t *testing.T) {
 	for name, missing := range map[string]int{"missing": 1, "expired": 0} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.LongExcept(t, "missing")
+			if name == "missing" {
+				sandbox.Raced(t)
+			} else {
+				sandbox.Long(t)
+			}
 			s := fixture.NewScene(t, harness.Config{Stream: harness.AsInterest})
 			s.Deliver(3, fixture.NoAudit)
 			s.WriteUnpublished(missing)

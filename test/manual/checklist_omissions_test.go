@@ -108,7 +108,11 @@ func TestDoctorFindsAnOmittedStep(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.LongExcept(t, "the stream's age")
+			if name == "the stream's age" {
+				sandbox.Raced(t)
+			} else {
+				sandbox.Long(t)
+			}
 			if c.costly {
 				sandbox.Full(t)
 			}

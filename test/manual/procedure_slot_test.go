@@ -12,6 +12,7 @@ import (
 // The slot is dropped while no relay runs, and the next one recreates it.
 func TestProcedureLostSlot(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	p := followChecklist(t, checklist{})
 	p.more(10)
 	p.stopRelays()

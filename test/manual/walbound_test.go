@@ -15,6 +15,7 @@ import (
 // is stuck, and the automatic repair sends the gap.
 func TestRecipeBoundsTheWAL(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	s := fixture.NewScene(t, harness.Config{
 		ProductionTimeouts: true, Postgres: harness.OwnPostgres(t, map[string]string{"track_commit_timestamp": "on"}),
 	})

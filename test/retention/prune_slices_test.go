@@ -16,6 +16,7 @@ import (
 // Ten times the table and the ledger cost no more, although an old row has no evidence and must stay.
 func TestPruneReadsOnlyWhatHasExpired(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	const old, ownBlocks = 700, 100
 	s := fixture.NewScene(t, harness.Config{Postgres: harness.OwnPostgres(t, nil), DDL: []string{ // other tests would hold the slot's xmin back
 		`CREATE TABLE outbox (id uuid PRIMARY KEY, ` + fixture.PaddedColumns + `) WITH (autovacuum_enabled = false)`, fixture.IndexOnTime,
@@ -85,6 +86,7 @@ func TestPruneFindsReceiptsAnywhere(t *testing.T) {
 // The ledger is too large to be read whole, and the receipt of each new row is far from that of the old one with its id.
 func TestPruneLooksNamesakesUp(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	const young = 7000
 	partitioned := []string{
 		`CREATE TABLE outbox (id uuid, ` + fixture.PaddedColumns + `, PRIMARY KEY (id, created_at)) PARTITION BY HASH (created_at)`, fixture.IndexOnTime,

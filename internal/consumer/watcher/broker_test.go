@@ -19,6 +19,7 @@ import (
 
 func TestUntrustedBrokerEndsTheStart(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newScene(t)
 	certificate, _, err := sandbox.Certificate()
 	s.check(err)

@@ -22,6 +22,7 @@ import (
 // The page in a browser, in every state, on a desk and on a phone, by day and by night. RELAY_PAGE_SHOTS names a folder
 // that gets the pictures.
 func TestPageInChromium(t *testing.T) {
+	sandbox.Long(t)
 	if testing.Short() {
 		t.Skip("a browser takes some seconds")
 	}

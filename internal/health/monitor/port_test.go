@@ -104,6 +104,7 @@ func TestPortAnswersToItsOwnNamesOnly(t *testing.T) {
 // The default port may be another relay's for a while. It is taken when that one has ended.
 func TestPortThatWasTaken(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	reserved, err := sandbox.FreeAddr(t.Context()) // anybody could take an ephemeral port before the next try
 	if err != nil {
 		t.Fatal(err)
