@@ -90,7 +90,7 @@ func Run(m *testing.M, options ...goleak.Option) int {
 	Main()
 	thisRun() // refuses a wrong name before any server starts
 	shared.templates = &templates{byMajor: map[int]*Postgres{}}
-	code := m.Run()
+	code := runWithBallast(m)
 	err := shared.close()
 	if code == 0 {
 		err = errors.Join(err, goleak.Find(options...))
@@ -100,6 +100,18 @@ func Run(m *testing.M, options ...goleak.Option) int {
 		return max(code, 1)
 	}
 	return code
+}
+
+// runWithBallast runs the tests beside an allocation that nothing touches. A test program's live heap is so small that
+// the garbage collector would run all the time. A higher GOGC would also multiply the heap of a test with large data.
+func runWithBallast(m *testing.M) int {
+	const ballastBytes = 24 << 20
+	flag.Parse()
+	if onlyTests() {
+		ballast := make([]byte, ballastBytes)
+		defer runtime.KeepAlive(ballast)
+	}
+	return m.Run()
 }
 
 // onlyTests reports whether this program runs tests and no benchmarks, whose figures need a server's usual settings.
