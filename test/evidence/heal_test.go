@@ -162,6 +162,7 @@ func TestHeal(t *testing.T) {
 
 func TestHealInvalidatedSlot(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	s := fixture.NewScene(t, harness.Config{Postgres: harness.OwnPostgres(t, map[string]string{"max_slot_wal_keep_size": "16MB"})})
 	s.Deliver(2)
 	s.Stop()

@@ -147,7 +147,9 @@ func TestRollbackIsListedAndExported(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if name == "manual repair" || name == "surviving slot" {
+			if name == "automatic repair" {
+				sandbox.Raced(t)
+			} else {
 				sandbox.Full(t)
 			}
 			s := newRollbackScene(t)
