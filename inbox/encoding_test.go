@@ -45,6 +45,7 @@ func (m *consumerWorld) setForDatabase(setting string) {
 
 func TestServeInOtherEncodings(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	for _, c := range []struct {
 		encoding string
 		pooled   bool

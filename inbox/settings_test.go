@@ -28,6 +28,7 @@ func settingHandler(statement string) func(context.Context, pgx.Tx, Message) err
 // Every handler leaves its connection unable to reach the inbox. No event pays for that with its only attempt.
 func TestHandlersSetWithoutLocal(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	for _, statement := range []string{`SET search_path = tenant`, `SET ROLE pg_monitor`} {
 		t.Run(statement, func(t *testing.T) {
 			t.Parallel()

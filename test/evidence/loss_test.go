@@ -61,7 +61,11 @@ func TestLostEventsAreKeptAndRepaired(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.LongExcept(t, "slot advanced", "backdated")
+			if name == "backdated" {
+				sandbox.Raced(t)
+			} else {
+				sandbox.LongExcept(t, "slot advanced")
+			}
 			s := fixture.NewScene(t, harness.Config{})
 			s.Deliver(5)
 			lose(s)

@@ -92,6 +92,7 @@ func TestRecipeRaisesTheWALLimit(t *testing.T) {
 
 func TestRecipeEmptiesEveryTableOfTheInbox(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	s := fixture.NewScene(t, harness.Config{ProductionTimeouts: true, NoSlot: true, DDL: []string{}})
 	s.Exec(s.MustDo("outbox", "ddl", "--inbox"))
 	s.Exec(recipe(s, "development.md", "TRUNCATE"))

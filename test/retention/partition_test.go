@@ -47,6 +47,7 @@ func TestPartitionsAheadAcrossDaylightSavingTime(t *testing.T) {
 // Partitions that somebody else makes are left alone: one of ours would be in their way.
 func TestPartitionsOfOthers(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	for bounds, days := range map[string]float64{
 		"FOR VALUES FROM (now() - interval '1 day') TO (now() + interval '20 days')": 20,
 		"FOR VALUES FROM (MINVALUE) TO (MAXVALUE)":                                   36500,

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math"
 	"testing"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // chunks lists the chunks of the ledger as id:stream:first-last, with + if one has entries, and with its baseline.
@@ -110,6 +112,7 @@ func TestExpiryOfTheLastSegmentLeavesTheTail(t *testing.T) {
 // There is one range more than there may be placeholders. None of them may bridge a hole.
 func TestExpiryBeyondThePlaceholdersClosesNoHole(t *testing.T) {
 	t.Parallel()
+	sandbox.Raced(t)
 	a := newAgingLedger(t)
 	var all []Chunk
 	for i := range uint64(mostPlaceholders) {
