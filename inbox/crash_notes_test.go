@@ -44,7 +44,9 @@ func TestRollingDeployLeavesNothingToRetry(t *testing.T) {
 	}
 }
 
-// A note can outlive its event's effect. A retry tells it from a dead letter, whose event is claimed as well.
+// A crash note can remain in inbox_dead after its event has had its effect. A retry must then skip the handler, because
+// the event is claimed. The event of a dead letter is claimed too, but has had no effect, so its retry
+// runs the handler.
 func TestRetryOfANote(t *testing.T) {
 	t.Parallel()
 	sandbox.Raced(t)

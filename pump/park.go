@@ -25,9 +25,9 @@ type parking struct {
 // leftOut are poison events that are left out for the same reason. told means that the operator has named their
 // transactions with --skip-event; otherwise they are parked.
 type leftOut struct {
-	events []*outbox.PoisonError
-	told   bool
-	lost   map[string]bool // the ids that are known to have no row
+	events     []*outbox.PoisonError
+	told       bool
+	withoutRow map[string]bool // the ids that are known to have no row
 }
 
 // code returns the code with which the log reports these events.
@@ -55,7 +55,7 @@ func (l *leader) park(work context.Context, next *outbox.PoisonError) bool {
 	xid := l.session.XID()
 	l.parking.task = startTask(work, l.wake, func(ctx context.Context) (leftOut, error) {
 		err := l.keep(ctx, all.events)
-		all.lost = l.rowless(ctx, catalogue, xid, all.events)
+		all.withoutRow = l.rowless(ctx, catalogue, xid, all.events)
 		return all, err
 	})
 	return true
@@ -168,7 +168,7 @@ func (l *leader) logLeftOut(all leftOut) {
 	unnamed := 0
 	for _, event := range all.events {
 		switch {
-		case all.lost[event.ID]:
+		case all.withoutRow[event.ID]:
 			l.logLost(event)
 		case l.parking.takeLogLine(event.Position.CommitLSN):
 			l.logKept(event, all)

@@ -41,7 +41,7 @@ func (s State) JudgeOutbox(cfg Config) finding.List {
 	j := newJudge(s, cfg)
 	if !s.InRecovery {
 		j.each((*judge).table)
-		j.mapped()
+		j.warnOfMissingColumns()
 		j.together()
 		j.publication()
 		j.parked()

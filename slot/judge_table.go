@@ -67,9 +67,9 @@ func (j *judge) together() {
 	}
 }
 
-// mapped warns of each optional column that the user has named with --column, and that no table has. Events are
-// delivered without it.
-func (j *judge) mapped() {
+// warnOfMissingColumns warns of each optional column that the user has named with --column, and that no table has.
+// Events are delivered without it.
+func (j *judge) warnOfMissingColumns() {
 	for _, part := range outbox.Parts() {
 		name := j.cfg.Layout.Column(part)
 		implied := name == part || name == outbox.DebeziumLayout().Column(part)

@@ -82,7 +82,8 @@ type Identity struct {
 	Unproven bool `json:"unproven,omitempty"`
 }
 
-// Promotion is when a relay first led on a later timeline than that of the slot's begin.
+// Promotion records that a standby has been promoted since the slot began: the server's new timeline, and the time at
+// which a relay first led on it. An event that was committed before that time may belong to an earlier timeline.
 type Promotion struct {
 	Timeline string    `json:"timeline"`
 	At       time.Time `json:"at"`

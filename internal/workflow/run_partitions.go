@@ -211,7 +211,7 @@ func (k *partitionKeeper) warnAhead(table outbox.Table, t *partition.Table, fail
 		k.Log.Error("the partitions have ended: inserts fail", attrs...)
 	case inspected && until.Sub(now) < partition.Notice:
 		k.Log.Error("the partitions end soon: rows of a later day will be refused", attrs...)
-	case inspected && partition.Denied(failed) && t.AddedByJob():
+	case inspected && partition.Denied(failed) && t.JobAddsPartitions():
 		// The role may not add partitions, but a job that repeats relay outbox create does.
 	case failed != nil:
 		k.Log.Warn("partitions could not be made, trying again later", attrs...)

@@ -50,7 +50,8 @@ var ownershipRules = []struct { //nolint:gochecknoglobals // constant
 	// the id, as after the restart of a sequence.
 	{candidate.olderThanRow, ByPayloadAndSubject},
 	// The row's created_at is long before the event's commit, so the application sets that column itself. After a
-	// restore such a row can be the later one without seeming so, and the rule above would miss it.
+	// restore, a new row can take the id of a rolled-back event, and still have a created_at before that event's
+	// commit. The rule above would then miss that the id is reused.
 	{candidate.backdatedRow, ByPayloadAndSubject},
 }
 

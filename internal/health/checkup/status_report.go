@@ -112,7 +112,7 @@ func ReportSlot(s *slot.Slot) *SlotReport {
 		ConfirmedFlushLSN: human.StringOrNil(s.ConfirmedFlushLSN), RestartLSN: human.StringOrNil(s.RestartLSN),
 		WALStatus: human.OrNil(s.WALStatus), SafeWALBytes: s.SafeWALBytes, RetainedBytes: s.RetainedBytes,
 		Failover: s.Failover, InvalidationReason: s.InvalidationReason, CatalogAge: s.CatalogAge,
-		TransactionBytes: monitor.ForTransaction(s), SpilledBytes: s.SpilledBytes, StreamedBytes: s.StreamedBytes,
+		TransactionBytes: monitor.WALHeldByTransaction(s), SpilledBytes: s.SpilledBytes, StreamedBytes: s.StreamedBytes,
 	}
 }
 

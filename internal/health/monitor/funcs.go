@@ -27,7 +27,7 @@ func pageFuncs(f Facts) template.FuncMap {
 			return human.Size(*n)
 		},
 		"bytes": func(n uint64) string { return human.Size(int64(min(n, 1<<62))) },
-		"limit": human.Size, "forTransaction": ForTransaction,
+		"limit": human.Size, "walHeldByTransaction": WALHeldByTransaction,
 		"count": human.Count,
 		"span":  human.Span,
 		"left":  func(until *time.Time, now time.Time) string { return human.Span(until.Sub(now)) },

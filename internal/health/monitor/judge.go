@@ -292,9 +292,9 @@ func timeLeft(s *slot.Slot, rates WALRates, used float64) time.Duration {
 	return math.MaxInt64
 }
 
-// ForTransaction returns how much of the held WAL is kept only for the oldest running transaction, nil if that is not
-// known.
-func ForTransaction(s *slot.Slot) *int64 {
+// WALHeldByTransaction returns how much of the held WAL is kept only for the oldest running transaction, nil if that
+// is not known.
+func WALHeldByTransaction(s *slot.Slot) *int64 {
 	if s.RetainedBytes == nil || s.UnconfirmedBytes == nil {
 		return nil
 	}

@@ -88,7 +88,7 @@ func (t *Table) JudgePrivileges(retention bool) (l finding.List) {
 	}
 	switch {
 	case t.canAdd():
-	case t.AddedByJob():
+	case t.JobAddsPartitions():
 		l.OK(about, "relay outbox create has added the newest partition of table %s, and must be repeated, since role %s cannot add any", t.Name, t.role)
 	default:
 		warn("add to", "inserts fail when they end, unless a job repeats relay outbox create", append(t.Grants(), t.renameNewest()...))

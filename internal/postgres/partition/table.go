@@ -100,9 +100,9 @@ func (t *Table) newestHasFormerName() bool {
 // own reports whether the partitions are relay's.
 func (t *Table) own() bool { return t.Foreign() == "" }
 
-// AddedByJob reports whether a repeated relay outbox create has added the newest partition, and can add the next, so
-// that the leader need not.
-func (t *Table) AddedByJob() bool {
+// JobAddsPartitions reports whether a repeated relay outbox create has added the newest partition, and can add the
+// next, so that the leader need not.
+func (t *Table) JobAddsPartitions() bool {
 	p := t.newest()
 	return p != nil && p.scheduled && !t.newestHasFormerName()
 }
