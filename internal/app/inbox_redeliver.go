@@ -134,6 +134,9 @@ func (e *effectCheck) redeliverLine(b *effects.Balance) string {
 	return line
 }
 
+// redeliveryCaveats is the comment of each printed command that redelivers lost events.
+const redeliveryCaveats = "  # only if the effects are missing; otherwise events take effect twice; " + comesLate
+
 // afterDryRun prints no command that could replay messages which were never meant for the consumer.
 func (e *effectCheck) afterDryRun(b *effects.Balance) string {
 	if b.FilterUnknown > 0 {
@@ -141,6 +144,9 @@ func (e *effectCheck) afterDryRun(b *effects.Balance) string {
 			"  otherwise record its earlier filter first: see docs/reference/effects.md#changing-a-filter-or-a-name\n" +
 			"  but if a consumer of your own has recorded other ids than Nats-Msg-Id, these events are not lost, " +
 			"and would take effect twice: see docs/from-a-consumer.md\n"
+	}
+	if b.Counts[effects.Lost] > 0 {
+		return e.next(e.redeliverLine(b) + redeliveryCaveats)
 	}
 	return e.next(e.redeliverLine(b))
 }

@@ -226,7 +226,7 @@ func (e *effectCheck) nextFor(b *effects.Balance) (text string) {
 	}
 	if b.Counts[effects.Unknown] > 0 {
 		text += "  to decide the unknown events, add --pruned-before with the time up to which records were deleted, or with never\n" +
-			"  use never only if no id was ever deleted, or events take effect twice\n"
+			"  use never only if no id was ever deleted; otherwise events take effect twice\n"
 	}
 	if b.Expired > 0 {
 		text += "  next: relay explain " + string(finding.ConsumerExpired) + "\n"
@@ -278,7 +278,6 @@ func (e *effectCheck) nextRedeliver(b *effects.Balance) string {
 	line := e.redeliverLine(b) + rolledBackFlags(b.RolledBackAt)
 	lost := b.Counts[effects.Lost] > 0
 	rolledBack := b.Counts[effects.RolledBack] > 0
-	const caveats = "  # only if the effects are missing, or events take effect twice; " + comesLate
 	switch {
 	case rolledBack && len(b.RolledBackAt) == 0: // the list is left empty if it would be too long
 		return fmt.Sprintf("  the rolled-back events lie in more than %d ranges, too many for a command: see %s\n",
@@ -286,9 +285,9 @@ func (e *effectCheck) nextRedeliver(b *effects.Balance) string {
 	case b.FilterUnknown > 0: // an earlier filter may have left some of the lost events out on purpose
 		return e.next(line + " --dry-run  # shows what would be handled, and changes nothing")
 	case lost && rolledBack:
-		return e.next(line + caveats + "; it also discards what is rolled back")
+		return e.next(line + redeliveryCaveats + "; it also discards what is rolled back")
 	case lost:
-		return e.next(line + caveats)
+		return e.next(line + redeliveryCaveats)
 	case rolledBack:
 		return e.next(line + "  # discards what is rolled back, which would later count as lost")
 	}

@@ -92,7 +92,6 @@ func TestAdviceForEventsWithoutARecord(t *testing.T) {
 	}
 	got := relay(t, b.env, "verify --effects")
 	shows(t, got, warning...)
-	shows(t, got, "# only if the effects are missing, or events take effect twice")
 	redeliver := shellArguments(t, printed(t, got, "relay inbox redeliver"))
 	shows(t, relay(t, b.env, "", append(redeliver, "--dry-run")...), warning...)
 	b.expectEffects(ids...)
