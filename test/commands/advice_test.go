@@ -89,6 +89,7 @@ func TestAdviceForEventsWithoutARecord(t *testing.T) {
 	warning := []string{
 		"first look for the effects in the service's own tables, such as that of event " + ids[0],
 		"a redelivery or a new consumer applies these events twice", lateCaveat,
+		"# only if the effects are missing; otherwise events take effect twice",
 	}
 	got := relay(t, b.env, "verify --effects")
 	shows(t, got, warning...)

@@ -22,7 +22,7 @@ var risks = []risk{ //nolint:gochecknoglobals // constant
 	{"slot drop", "--force", []string{"in the table only", "keeps its rows", "has every unsent event"}},
 	{"inbox retry", "", []string{"later events"}},
 	// A redelivery that only discards rolled-back events runs no handler.
-	{"inbox redeliver", "", []string{"records, not effects", "# discards what is rolled back", "would handle 0 lost events"}},
+	{"inbox redeliver", "", []string{"only if the effects are missing", "# discards what is rolled back", "would handle 0 lost events"}},
 }
 
 // linesAbove is how far before its command a warning may stand.
