@@ -82,8 +82,9 @@ type Identity struct {
 	Unproven bool `json:"unproven,omitempty"`
 }
 
-// Promotion records that a standby has been promoted since the slot began: the server's new timeline, and the time at
-// which a relay first led on it. An event that was committed before that time may belong to an earlier timeline.
+// Promotion records that a standby has been promoted, or a backup recovered to a point in time, since the slot began.
+// It has the server's new timeline, and the time at which a relay first led on it. An event that was committed before
+// that time may belong to an earlier timeline.
 type Promotion struct {
 	Timeline string    `json:"timeline"`
 	At       time.Time `json:"at"`

@@ -24,12 +24,12 @@
 //	fixture           what happens in a World: the Scene, numbered events, tables, losses and migrations
 //
 // A new test begins with harness.New, or with fixture.NewScene if it is about verify, repair or prune.
-// Only commands has a world of its own, whose relays run in the test's process.
+// The tests of commands begin with their own newWorld.
 // These packages support the tests, too:
 //
 //	releases   the table of releases, and programs that are built from them
 //	truth      the judge of delivery, which shares no code with relay
-//	harms      the rule that a printed command names its harm, which the helpers apply to each command's output
+//	harms      the rule that a printed command names its harm, which World.Do and the tests of commands apply
 //	skipped    lists the tests that a run has skipped for want of something
 //	setups     the set-ups that oracle and failover draw
 //	reference  reads the manual, generates docs/reference, and has the checks of the manual that need no server

@@ -1,4 +1,4 @@
-// Package app is relay's command line: one file per command, and the only place that handles flags, environment
+// Package app is relay's command line: one file per command, and the only place that handles flags, relay's environment
 // variables, signals and exit codes.
 //
 // An invocation has four steps. The first two connect to no server:
@@ -21,8 +21,8 @@
 //	outbox.go, prune.go   relay outbox create, ddl and prune                       internal/workflow, retention
 //	slot.go, stream.go    relay slot and relay stream                              internal/workflow, slot, stream
 //	status.go, doctor.go  relay status and relay doctor                            internal/health/checkup
-//	verify.go, trace.go   relay verify and relay trace                             balance
-//	repair.go, accept.go  relay repair and relay accept                            balance
+//	verify.go, trace.go   relay verify and relay trace                             internal/workflow, balance
+//	repair.go, accept.go  relay repair and relay accept                            internal/workflow, balance
 //	tail.go               relay tail                                               stream
 //	inbox.go              relay inbox dead and retry                               inbox
 //	inbox_discard.go      relay inbox discard                                      inbox
@@ -32,6 +32,8 @@
 //	explain.go            relay explain                                            internal/text/runbook
 //	completion.go         relay completion
 //	version.go            relay version
+//
+// inbox_transactions.go and inbox_warnings.go belong to --inbox-url of verify, too.
 //
 // # Shared files
 //

@@ -4,7 +4,7 @@
 // The command line and package pipeline are both thin callers. Nothing here prints, handles signals, opens a port or
 // tunes the runtime.
 //
-// Each workflow is a method of [Pipeline], in workflow.go. The other files form four families.
+// Each workflow is a method of [Pipeline], which workflow.go declares. The other files form four families.
 //
 // # The running relay
 //
@@ -16,14 +16,14 @@
 //	run_retention.go      --retention: when the leader deletes old rows, and its warnings and metrics
 //	run_partitions.go     the leader adds the partitions of the coming days
 //	run_hostwatch.go      notices that another host of the database URL has become the primary
-//	run_settingswatch.go  logs changes of the stream's settings, and consumers that are cut off
+//	run_settingswatch.go  logs changes of the stream's settings, and consumers that are cut off; AcceptStream
 //	run_serverstart.go    stores the start time of a restarted server, so that it is not taken for a clone
 //	run_switch.go         passes HTTP requests to the relay that is running now
 //
 // # Set-up and reset
 //
 //	setup.go              Setup: its steps, in their order
-//	setup_create.go       creates the table, the stream and the slot, also for their own commands
+//	setup_create.go       creates the table, the stream and the slot, also for their own commands; DropSlot
 //	setup_fit.go          checks existing tables before anything is created
 //	setup_unfittable.go   the fix for a table that relay can neither use nor create
 //	setup_partitions.go   adds the partitions of the coming days at set-up, or for a cron job
@@ -33,7 +33,7 @@
 //	setup_exposure.go     warns of a table that other roles can reach
 //	setup_otherrelay.go   warns of a stream that has another relay's events
 //	setup_resetplan.go    what setup --reset would destroy, and when it refuses
-//	setup_reset.go        Reset: destroys that
+//	setup_reset.go        Reset: destroys that, and waits until a shared stream has forgotten the ids
 //
 // # The stored set-up
 //

@@ -11,10 +11,11 @@
 //	inbox                       all of relay inbox, and what verify and trace say about a consumer's effects
 //	advice                      printed commands and statements, which the tests paste
 //	rights                      the NATS permissions and the address rules of docs/security.md
-//	runbook                     relay explain, and whether the runbook has each code that relay logs
+//	runbook                     relay explain, and whether the runbook has each code and metric
 //	helpers                     no tests: a command's call, the world, pasting, and a terminal
 //
-// Most tests begin with newWorld, which sets up an outbox, a slot and a stream on the shared servers. newBilling adds
+// Many tests begin with newWorld, which sets up an outbox, a slot and a stream on the shared servers. newBilling adds
 // a consumer, and newDoctorWorld is for a table of doctor's findings. The helper relay runs one command, and applies
 // package harms to its output. A test that needs a private name of internal/app lies there, and has no server.
+// internal/workflow tests --reset and the stored set-up.
 package commands

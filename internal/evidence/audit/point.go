@@ -62,7 +62,7 @@ func (a *Auditor) keepOrWithdrawPoint(ctx context.Context, conn *pgx.Conn, now *
 
 // movePoint advances and stores the point of the automatic repair, after a pass over the new rows. through is the
 // sequence up to which the ledger has no hole after the point. If that falls short of the position, the point is
-// withdrawn instead. The point's time moves only if the slot has confirmed the commit of every row that was compared.
+// withdrawn instead. The point's time moves only if the relay has passed the commit of every row that was compared.
 func (a *Auditor) movePoint(ctx context.Context, conn *pgx.Conn, now *facts, through uint64, slotPassed bool) error {
 	if now.point == nil {
 		return nil

@@ -94,7 +94,7 @@ type recentResult struct {
 
 	// These are for movePoint, and zero if there is no point.
 	accountedThrough uint64 // the ledger has no hole from the point up to this sequence
-	slotPassed       bool   // the slot has confirmed the commit of every row that was compared
+	slotPassed       bool   // the relay has passed every compared row's commit, perhaps without confirming it
 }
 
 // compareRecent runs and records the last comparison of a pass over the new rows. earlier is the tally of the slices

@@ -13,6 +13,8 @@
 // doctor keeps no list of the automatic repair's conditions. It asks package healing, and adds only the obstacles that
 // the repair meets as errors (repair_obstacles.go). Each line about that repair takes them from there.
 //
+// status --watch repeats the three steps, and draws the charts of rate and lag (status_watch.go).
+//
 // No step changes anything on a server.
 //
 // status trusts a leader's figures only if slot, pid and session start match PostgreSQL's. Without them it counts up to

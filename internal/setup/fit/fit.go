@@ -58,8 +58,9 @@ func (r *Report) MayHavePublisher() bool {
 	return slices.ContainsFunc(r.samples, func(s *sample) bool { return s.rows > 0 || s.Column(topic) != nil })
 }
 
-// command returns the relay setup command for a proposal. If a relay of another database has the slot's name, the
-// command already has a --subject that avoids that relay's subjects, and the proposal's subject does not replace it.
+// command returns the relay setup command for a proposal. If a relay of another database has the slot's name, and
+// the subject begins with "outbox.", the command already has a --subject that avoids that relay's subjects. The
+// proposal's subject does not replace it.
 func (r *Report) command(p *proposal) string { return human.Complete(r.setup(p.layout), p.flags()) }
 
 // Examine judges whether the layout works for the tables that exist, and proposes a better one if it finds one. It
