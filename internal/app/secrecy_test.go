@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/servers"
 )
 
@@ -80,6 +81,7 @@ func TestPlaceholderOfAHeaderIsNoHeader(t *testing.T) {
 
 func TestNoComplaintAboutAValueShowsAPassword(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	tested := map[*setting]bool{}
 	for name, c := range leaves((&app{shared: newSharedSettings()}).commands()) {
 		for _, f := range c.Flags {

@@ -106,6 +106,7 @@ func TestSetupAndResetRefuseAStandby(t *testing.T) {
 // Each step takes something away that the reset, or the set-up after it, needs.
 func TestResetChecksBeforeItDestroys(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newApp(t, "")
 	s.publish("", seedID, 1)
 	role, database := s.login("REPLICATION"), s.text("SELECT quote_ident(current_database())")

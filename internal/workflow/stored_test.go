@@ -206,6 +206,7 @@ func TestDoctorPrintsWhatTheStateNeeds(t *testing.T) {
 
 func TestRepairKeepsTheFailoverProperty(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	if major := sandbox.PG(t).Major(); major < 17 {
 		t.Skipf("PostgreSQL %d has no failover slots", major)
 	}

@@ -13,6 +13,7 @@ import (
 // The second service of a cluster runs the checklist's command, and finds the slot's name taken.
 func TestPrintedSetupKeepsTheFlagsOfStreamAndTable(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	server, err := sandbox.StartNATS(t.Context(), sandbox.NATSConfig{}) // on which the default names are free
 	if err != nil {
 		t.Fatal(err)

@@ -7,11 +7,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // Each shell reads its script and says what it would offer for the last word of a line.
 func TestCompletion(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, ask := range map[string]string{ // $0 is the script
 		"bash": `. "$SCRIPT"; COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1)); _relay; printf '%s\n' "${COMPREPLY[@]}"`,
 		"zsh":  `compdef() { }; _files() { }; _describe() { print -l -- ${(M)${found%%:*}:#${words[CURRENT]}*} }; . "$SCRIPT"; words=("$@"); CURRENT=$#; _relay`,

@@ -11,6 +11,7 @@ import (
 // The application merges its pending events by a partial index, and no column has a usual name for the entity.
 func TestDoctorAndSetupNameWhatTheApplicationReliesOn(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newBareWorld(t, sandbox.Database(t), sandbox.JetStream(t).URL())
 	w.script(`CREATE TABLE outbox (id uuid PRIMARY KEY, topic text NOT NULL, payload jsonb, workflow text, status text);
 		CREATE UNIQUE INDEX one_pending ON outbox (workflow) WHERE status = 'pending'`)

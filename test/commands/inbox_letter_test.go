@@ -30,6 +30,7 @@ func newInboxWorld(t *testing.T) *world {
 // The runbook leads from "order 42 was not shipped" to the dead letter's payload in three commands.
 func TestRunbookLeadsFromAnOrderToItsDeadLetter(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	w.exec(inbox.DDL())
 	w.env = append(w.env, "RELAY_INBOX_URL="+w.database)

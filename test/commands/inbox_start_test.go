@@ -53,6 +53,7 @@ func (b *billing) recreate(cfg jetstream.ConsumerConfig) {
 
 func TestVerifyCountsMessagesBeforeTheStart(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	cfg := inbox.ConsumerConfig("billing")
 	b := newBilling(newWorld(t), sandbox.Database(t), cfg)
 	b.startRelay()
@@ -145,6 +146,7 @@ func TestVerifyJudgesFromTheRecordedStart(t *testing.T) {
 
 func TestVerifyNamesConsumersThatAreGone(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
 	const retired = `it's; a \ service`

@@ -176,6 +176,7 @@ func (r *releases) moveStream() {
 // The second subject overlaps the first. The redelivery must not apply its events from before the release.
 func TestEffectsLostByARestoreToBeforeARelease(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	r := newReleases(t, "order.placed")
 	r.work("order.refunded", "order.placed")
 	r.dump()
@@ -196,6 +197,7 @@ func TestEffectsLostByARestoreToBeforeARelease(t *testing.T) {
 // A replica of release 0.12.0 widens the filter as an edit by hand does: it keeps the metadata, and adds nothing to it.
 func TestEffectsAfterAMoveOfTheStream(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	r := newReleases(t, "placed")
 	r.work("refunded", "refunded", "placed")
 	r.release("placed", "refunded")
@@ -264,6 +266,7 @@ func TestEffectsOfASubjectThatIsAddedAgain(t *testing.T) {
 // In a cluster, such a consumer begins some time after its creation. The test plays that by an ack without a record.
 func TestVerifyExcusesTheFirstSecondsOfANewConsumer(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
 	b.exec(`INSERT INTO inbox_horizons VALUES ('billing')`)

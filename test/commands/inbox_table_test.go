@@ -12,6 +12,7 @@ import (
 // The application's own processed_events has a column id, as ORMs add it, and no default for the time.
 func TestCommandsJudgeAnApplicationsOwnTable(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
 	b.script(`DROP TABLE processed_events; CREATE TABLE processed_events (id serial PRIMARY KEY, consumer varchar(50),

@@ -5,11 +5,13 @@ import (
 	"testing"
 
 	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // A service without package inbox is not in inbox_consumers, and after an idle time pruning leaves none of its claims.
 func TestVerifyFindsAConsumerWithoutClaims(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
 	b.startRelay()

@@ -15,6 +15,7 @@ import (
 // codes stay, because relay still delivers.
 func TestStatusAndDoctorSayWhyTheConsumersAreUnknown(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	checklist := reference.Checklist(t, nil)
 	const list = "$JS.API.CONSUMER.LIST.OUTBOX"
 	for name, refused := range map[string]bool{"allowed": false, "refused": true} {

@@ -96,6 +96,7 @@ func (r *rareEvent) expectNoSearch(who string) {
 
 func TestWhoNeedsNoOldestMessageDoesNotSearch(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	r := newRareEvent(t)
 	for command, shown := range map[string]string{"verify --effects": "billing", "doctor": "takes_messages"} {
 		shows(t, relay(t, r.env, command), shown)
