@@ -122,7 +122,7 @@ func TestRolledBackEventsAreNotRedelivered(t *testing.T) {
 	if strings.Contains(stdout, caution) {
 		t.Errorf("all lost events have their rows:\n%s", stdout)
 	}
-	b.prints(command+" --dry-run", "would handle 3 lost events", "6 rolled-back events would be", command+"\n")
+	b.prints(command+" --dry-run", "would handle 3 lost events", "6 rolled-back events would be", command+"  # only if")
 	b.prints(command, "retry of 3 lost events", "discarded 6 rolled-back events")
 	b.prints(command, "has lost no event")
 	b.serve("")
