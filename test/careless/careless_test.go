@@ -21,8 +21,8 @@ var (
 
 func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
 
-// quickSeeds are the few seeds of the long run. Together they draw everything that allFeatures lists.
-var quickSeeds = []uint64{3, 47, 74, 224, 375, 738, 3201, 7195}
+// fixedSeeds are the few seeds of the long run. Together they draw everything that allFeatures lists.
+var fixedSeeds = []uint64{3, 47, 74, 224, 375, 738, 3201, 7195}
 
 // moreSeeds is how many seeds the full run adds, from firstOfMore on.
 const (
@@ -40,7 +40,7 @@ func TestCarelessApplication(t *testing.T) {
 		playFreshSeeds(t, total)
 	default:
 		sandbox.Long(t)
-		seeds := slices.Clone(quickSeeds)
+		seeds := slices.Clone(fixedSeeds)
 		for i := range sandbox.Scale[uint64](0, moreSeeds) {
 			seeds = append(seeds, firstOfMore+i)
 		}

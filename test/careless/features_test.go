@@ -17,7 +17,7 @@ const (
 func TestQuickSeedsDrawEverything(t *testing.T) {
 	t.Parallel()
 	drawn := map[string]bool{}
-	for _, seed := range quickSeeds {
+	for _, seed := range fixedSeeds {
 		draw(seed).addFeatures(drawn)
 	}
 	for _, feature := range allFeatures() {
