@@ -132,8 +132,15 @@ func TestProcedurePgUpgrade(t *testing.T) {
 	p.outlastDuplicateWindow()
 
 	p.open("upgrading.md", "PostgreSQL")
-	harness.Says(t, "the page", p.rest, "production.md#1-configure-postgresql")
+	harness.Says(t, "the page", p.rest, "production.md#1-configure-postgresql", "restart it without that flag")
+	p.stopRelays()
+	usual := p.runLine
+	p.runLine += " --confirm-delay 0s"
+	p.startRelays()
+	p.runLine = usual
 	p.stopWriters()
+	end := p.column(p.app, "SELECT pg_current_wal_lsn()::text")[0]
+	p.await("confirmed_flush_lsn >= '" + end + "' FROM pg_replication_slots WHERE slot_name = 'outbox_relay'")
 	p.must(p.pg.Stop(t.Context(), sandbox.Fast))
 	p.stopRelays()
 	p.must(p.pg.Upgrade(t.Context(), p.configurePostgres))
