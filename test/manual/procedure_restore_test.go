@@ -132,7 +132,7 @@ func TestProcedurePgUpgrade(t *testing.T) {
 	p.outlastDuplicateWindow()
 
 	p.open("upgrading.md", "PostgreSQL")
-	harness.Says(t, "the page", p.rest, "production.md#1-configure-postgresql", "restart it without that flag")
+	harness.Says(t, "the page", p.rest, "production.md#1-configure-postgresql", "restart it with `--confirm-delay 0s`")
 	p.stopRelays()
 	usual := p.runLine
 	p.runLine += " --confirm-delay 0s"
